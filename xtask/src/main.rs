@@ -48,6 +48,8 @@ enum Task {
     Apiserver(TestArgs),
     /// Test tier: the Egress gateway on a LAN of network namespaces
     Egress(TestArgs),
+    /// Test tier: floating IPs beside kube-proxy and kube-router's policy engine
+    Addons(TestArgs),
     /// Test tier: VLANs, bonds and missing modules, on Debian's kernel in QEMU
     Kernel(TestArgs),
     /// Test tier: real kubelets, containerd and CNI plugins
@@ -152,6 +154,7 @@ fn run() -> Result<()> {
         Task::Kernel(it) => tiers::KERNEL.run(sh, &it.args),
         Task::Kubelet(it) => tiers::KUBELET.run(sh, &it.args),
         Task::Upgrade(it) => tiers::UPGRADE.run(sh, &it.args),
+        Task::Addons(it) => tiers::ADDONS.run(sh, &it.args),
         Task::Registry(it) => tiers::REGISTRY.run(sh, &it.args),
         Task::Simulation { seeds, test } => {
             sh.set_var("HOLDFAST_SCHEDULES", seeds.to_string());

@@ -28,6 +28,7 @@ pub const BIRD: Prerequisite = Program("/usr/sbin/bird", "bird2");
 pub const BUILDAH: Prerequisite = Program("buildah", "buildah");
 pub const FRR: Prerequisite = Program("/usr/lib/frr/bgpd", "frr");
 pub const IP: Prerequisite = Program("ip", "iproute2");
+pub const IPSET: Prerequisite = Program("ipset", "ipset");
 pub const IPTABLES: Prerequisite = Program("iptables-nft", "iptables");
 pub const JQ: Prerequisite = Program("jq", "jq");
 pub const MKFS: Prerequisite = Program("mkfs.ext4", "e2fsprogs");
@@ -37,11 +38,12 @@ pub const QEMU: Prerequisite = Program("qemu-system-x86_64", "qemu-system-x86");
 pub const READELF: Prerequisite = Program("readelf", "binutils");
 pub const RUNC: Prerequisite = Program("runc", "runc");
 pub const XZ: Prerequisite = Program("xz", "xz-utils");
-pub const INSTALLABLE: [Prerequisite; 15] = [
+pub const INSTALLABLE: [Prerequisite; 16] = [
     BIRD,
     BUILDAH,
     FRR,
     IP,
+    IPSET,
     IPTABLES,
     JQ,
     MKFS,

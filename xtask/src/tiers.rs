@@ -5,7 +5,7 @@ use xshell::{Cmd, Shell, cmd};
 
 use crate::prerequisites::Prerequisite::{self, BridgeNetfilter, Faketime, Root};
 use crate::prerequisites::{
-    self, BIRD, BUILDAH, FRR, IP, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU, READELF, RUNC, XZ,
+    self, BIRD, BUILDAH, FRR, IP, IPSET, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU, READELF, RUNC, XZ,
 };
 use crate::tools::{self, Tool};
 use crate::{build, dist, image};
@@ -82,6 +82,16 @@ pub const EGRESS: Tier = Tier {
         NFT,
     ],
     tools: &[Tool::Kubernetes, Tool::Etcd],
+    build: |_| Ok(()),
+};
+
+/// It is apart from [`EGRESS`], so that the main run need not build kube-router.
+pub const ADDONS: Tier = Tier {
+    name: "addons",
+    selection: "--test addons",
+    sources: &["tests/e2e/tests/addons.rs"],
+    prerequisites: &[Root, BridgeNetfilter, IP, IPSET, IPTABLES, NFT],
+    tools: &[Tool::Kubernetes, Tool::Etcd, Tool::KubeRouter],
     build: |_| Ok(()),
 };
 
@@ -222,12 +232,13 @@ pub const FLEET: Tier = Tier {
 };
 
 /// All tiers, in the order of the full run.
-pub const ALL: [&Tier; 9] = [
+pub const ALL: [&Tier; 10] = [
     &SIMULATION,
     &FLEET,
     &FAULTS,
     &APISERVER,
     &EGRESS,
+    &ADDONS,
     &KUBELET,
     &UPGRADE,
     &KERNEL,

@@ -11,6 +11,7 @@ use xshell::{Shell, cmd};
 use crate::prerequisites::which;
 use crate::releases;
 
+const KUBE_ROUTER: &str = "github.com/cloudnativelabs/kube-router/v2@v2.1.0";
 const WHEREABOUTS: &str = "github.com/k8snetworkplumbingwg/whereabouts@v0.9.2";
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -39,6 +40,8 @@ pub enum Tool {
     Linters,
     /// The IPAM plugin that a benchmark uses as its baseline, built with Go
     Whereabouts,
+    /// The policy engine of the tier `addons`, built with Go
+    KubeRouter,
     /// cargo-fuzz, built with Cargo
     CargoFuzz,
     /// The last release of Holdfast, built from this repository's history
@@ -66,6 +69,7 @@ impl Tool {
             Tool::Promtool | Tool::Registry | Tool::DebianPlugins => "",
             Tool::Packaging => "kubernetes-helm=3.19.0 ca-certificates=2026.10.18",
             Tool::Linters => "cargo-deny=0.19.0 shellcheck=0.11.0 actionlint=1.7.12 lychee=0.23.0",
+            Tool::KubeRouter => KUBE_ROUTER,
             Tool::Whereabouts => WHEREABOUTS,
             Tool::CargoFuzz => "cargo-fuzz@0.13.2",
             Tool::LastRelease => releases::LAST,
@@ -148,6 +152,12 @@ impl Tool {
                 install_from_conda(sh, self.pin(), "helm", work, &out)?;
                 Ok(sh.copy_file(work.join("conda/ssl/cacert.pem"), out)?)
             }
+            Tool::KubeRouter => go_build(
+                sh,
+                &download_go_module(sh, KUBE_ROUTER)?,
+                &["./cmd/kube-router"],
+                out,
+            ),
             Tool::Whereabouts => build_whereabouts(sh, &out.join("whereabouts")),
             Tool::CargoFuzz => {
                 cmd!(sh, "cargo install --locked --debug --root {work}")
@@ -244,6 +254,13 @@ fn require_go() -> Result<()> {
     Ok(())
 }
 
+/// Returns the directory of its source.
+fn download_go_module(sh: &Shell, module: &str) -> Result<PathBuf> {
+    require_go()?;
+    cmd!(sh, "go mod download {module}").run()?;
+    Ok(Path::new(&cmd!(sh, "go env GOMODCACHE").read()?).join(module))
+}
+
 fn go_build(sh: &Shell, module: &Path, packages: &[&str], out: &Path) -> Result<()> {
     require_go()?;
     let _module = sh.push_dir(module);
@@ -298,9 +315,7 @@ fn install_from_debian(
 /// Makes a directory with the plugin and its CRDs. `go install` refuses this module, which replaces
 /// a dependency.
 fn build_whereabouts(sh: &Shell, out: &Path) -> Result<()> {
-    require_go()?;
-    cmd!(sh, "go mod download {WHEREABOUTS}").run()?;
-    let module = Path::new(&cmd!(sh, "go env GOMODCACHE").read()?).join(WHEREABOUTS);
+    let module = download_go_module(sh, WHEREABOUTS)?;
     sh.remove_path(out)?;
     let crds = sh.create_dir(out.join("crds"))?;
     for file in sh.read_dir(module.join("doc/crds"))? {

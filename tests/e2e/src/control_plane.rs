@@ -623,6 +623,8 @@ fn api_server_args(directory: &Path, etcd: &str, address: &str) -> Vec<String> {
     let host = host.trim_matches(['[', ']']);
     let services = if host.contains(':') {
         "fd96::/112"
+    } else if host.starts_with("127.") {
+        "10.96.0.0/16,fd96::/112"
     } else {
         "10.96.0.0/16"
     };

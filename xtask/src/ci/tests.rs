@@ -91,7 +91,7 @@ fn the_main_run_has_a_system_test_for_each_invariant() {
 #[test]
 fn a_file_affects_the_tiers_that_use_it() {
     let sh = open_checkout().unwrap();
-    let system = "fleet faults apiserver egress kubelet upgrade kernel registry";
+    let system = "fleet faults apiserver egress addons kubelet upgrade kernel registry";
     let all = &format!("simulation {system}");
     for (file, expected) in [
         ("statemachine/src/rules.rs", all.as_str()),
