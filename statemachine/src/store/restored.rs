@@ -102,6 +102,10 @@ pub fn restored_rows(tables: &Tables, revision: Revision) -> Vec<(Key, Row)> {
             },
             ..row
         }),
+        Row::Floating(mut row) => {
+            row.placed.revision = revision;
+            Row::Floating(row)
+        }
         Row::Adoption(row) => {
             let conflicts = Vec::new();
             let others = BTreeSet::new();

@@ -268,6 +268,7 @@ impl Api {
                 placed,
             }])));
         }
+        actions.extend(self.floating.build_commands(ledger));
         actions.push(Action::Adopt(Adopt::End));
         actions
     }

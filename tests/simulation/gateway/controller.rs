@@ -310,7 +310,7 @@ impl Controller {
             has_api && self.can_write() && !self.has_fault(ControllerFault::ImportDelayed);
         let has_synced = may_sync && std::mem::take(&mut api.has_changed);
         if has_synced {
-            // The bridge reaches the Pods only after the import, when agents are served already.
+            // The reconciler repeats the Pods' commands after the import.
             api.has_changed = api.floating.exists && !may_serve_agents(&self.ledger);
             assert!(self.commit(api.build_commands(&self.ledger), network));
         } else if self.can_write()

@@ -486,8 +486,6 @@ impl History {
             outage + import,
         ));
         let world = &mut self.world;
-        // The leader revokes the floating IPs that its ledger lacks, until the bridge records them.
-        world.checker.floating_hosts.clear();
         world.controller.restore(backup, &world.network);
         world.api.has_changed = true;
         world.run_for(outage + import + 500);
