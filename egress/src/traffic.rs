@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Deref;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1::traffic_report::{Exhaustion, Stall, Step};
@@ -83,7 +84,7 @@ impl Traffic {
     /// `has_moved` returns whether an IP was placed after a Node's last session had ended.
     pub fn update_faults<'a>(
         &mut self,
-        hosts: &HashMap<IpAddr, &Name>,
+        hosts: &impl Deref<Target = HashMap<IpAddr, &'a Name>>,
         agentless: impl Iterator<Item = &'a Name>,
         has_moved: impl Fn(&Name, IpAddr) -> bool,
         routes: &Routes,

@@ -119,7 +119,11 @@ impl Coordinator {
         };
         let find_used_block = |it: &v1::CarriedAddress| it.realised.then_some(it.kept_shared_block);
 
-        for hosted in &report.carried {
+        for hosted in report
+            .carried
+            .iter()
+            .filter(|hosted| hosted.kept_shared_block != 0)
+        {
             let Ok(address) = hosted.address.parse() else {
                 continue;
             };

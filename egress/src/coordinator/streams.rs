@@ -213,6 +213,10 @@ impl Coordinator {
         is_pod_running: impl Fn(&str) -> bool,
         now: Instant,
     ) -> bool {
+        if report.last_lease_ms.is_none() {
+            return false;
+        }
+
         // The Pods of a cordoned Node run on, and their floating IPs have nowhere else to go.
         let has_floating_ips = || {
             self.placements

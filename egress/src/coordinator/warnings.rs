@@ -1,6 +1,7 @@
 //! Reviews the faults that change no assignment, and passes them to the status, to Events and to
 //! `Describe`.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
@@ -35,7 +36,7 @@ impl Coordinator {
             })
         };
         self.has_changed |= self.traffic.update_faults(
-            &self.states.hosts_by_ip(),
+            &LazyCell::new(|| self.states.hosts_by_ip()),
             agentless.map(|(node, _)| node),
             has_moved,
             &self.routes,

@@ -87,6 +87,8 @@ pub struct Selection {
     /// The Pods that ask for floating IPs, and whether the ledger can give any.
     floating: BTreeSet<Name>,
     is_floating_enabled: bool,
+    /// Those of them that an Egress selects, which are few.
+    selected_floating: BTreeSet<Name>,
 }
 
 impl Selection {
@@ -130,10 +132,10 @@ impl Selection {
 
     /// The Egresses that select a Pod whose request is granted. They may repeat.
     pub fn list_egresses_of_floating(&self, is_granted: impl Fn(&RunningPod) -> bool) -> Vec<Name> {
-        let selecting = self.floating.iter().filter_map(|uid| {
+        let selecting = self.selected_floating.iter().filter_map(|uid| {
             let member = self.members.get(uid)?;
             let applied = &self.groups.precedence(&member.group)?.applied;
-            (!applied.is_empty() && is_granted(&member.pod)).then(|| applied.iter().cloned())
+            is_granted(&member.pod).then(|| applied.iter().cloned())
         });
         selecting.flatten().collect()
     }
@@ -183,6 +185,7 @@ impl Selection {
         if !is_attached {
             self.groups.remove_pod(uid, &member.group);
             self.members.remove(uid);
+            self.selected_floating.remove(uid);
             self.floating.remove(uid);
         }
     }
@@ -406,6 +409,16 @@ impl Selection {
         let addresses: Vec<IpAddr> = shown.copied().chain(self.attachments(uid)).collect();
         self.dirty.extend(addresses);
         self.update_pod_counts(uid);
+
+        let precedence = self
+            .floating
+            .get(uid)
+            .and_then(|uid| self.groups.precedence(&self.members.get(uid)?.group));
+        if precedence.is_some_and(|precedence| !precedence.applied.is_empty()) {
+            self.selected_floating.insert(uid.clone());
+        } else {
+            self.selected_floating.remove(uid);
+        }
     }
 
     fn update_pod_counts(&mut self, uid: &Name) {
