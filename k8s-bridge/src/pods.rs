@@ -53,7 +53,7 @@ impl ResolvedPod {
         let Some(network) = self
             .unobserved_networks
             .iter()
-            .find(|it| it.interface == *interface)
+            .find(|network| network.interface == *interface)
         else {
             return Ok(());
         };
@@ -154,7 +154,7 @@ impl PodView {
             .ok()?
             .cache
             .get(&Key::pod(&pod.namespace, &pod.name))
-            .filter(|it| it.uid == pod.uid)?;
+            .filter(|live| live.uid == pod.uid)?;
         Launcher::from_pod(live.object.as_ref().ok()?.metadata())
     }
 
@@ -187,10 +187,10 @@ impl PodView {
             let reported = pod
                 .reported_addresses()
                 .into_iter()
-                .filter(|it| it.interface.as_ref() == Some(interface));
+                .filter(|shown| shown.interface.as_ref() == Some(interface));
             Some((
                 pod.metadata.name.clone(),
-                reported.map(|it| it.address).collect::<Vec<_>>(),
+                reported.map(|shown| shown.address).collect::<Vec<_>>(),
             ))
         });
         sources
@@ -300,13 +300,13 @@ fn list_unobserved_networks(objects: &Objects, pod: &ObjectMeta) -> Vec<Selectio
     }
 
     let mut selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
-    selected.retain(|it| {
+    selected.retain(|network| {
         let key = Key {
             kind: Kind::Network,
-            namespace: it.namespace.clone(),
-            name: it.name.clone(),
+            namespace: network.namespace.clone(),
+            name: network.name.clone(),
         };
-        !it.replaces_default && objects.cache.get(&key).is_none()
+        !network.replaces_default && objects.cache.get(&key).is_none()
     });
     if !selected.is_empty() {
         objects.request_probe(Kind::Network);

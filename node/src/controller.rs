@@ -146,8 +146,8 @@ impl Controller {
             *self.client.lock() = (token, Arc::new(client));
         }
         let credentials = self.replicas.access.credentials.as_ref();
-        credentials.map_or(Ok(()), |it| {
-            it.refresh().map(drop).map_err(io::Error::other)
+        credentials.map_or(Ok(()), |credentials| {
+            credentials.refresh().map(drop).map_err(io::Error::other)
         })
     }
 
@@ -173,7 +173,7 @@ impl Controller {
         let generation = self.heartbeat_filter.lock().invalidate();
         let request = v1::HeartbeatRequest {
             agent: Some(self.agent.clone()),
-            recorded: expected.map(|it| it as u64),
+            recorded: expected.map(|count| count as u64),
             problems: problems.to_vec(),
         };
         let answer = self.client().heartbeat(request).await?;
@@ -324,10 +324,10 @@ impl Controller {
 }
 
 fn parse_addresses(messages: &[v1::InterfaceAddress]) -> Option<Vec<Address>> {
-    let read = |it: &v1::InterfaceAddress| {
+    let read = |attached: &v1::InterfaceAddress| {
         Some(Address {
-            address: it.address.parse().ok()?,
-            gateway: it.gateway.parse().ok()?,
+            address: attached.address.parse().ok()?,
+            gateway: attached.gateway.parse().ok()?,
         })
     };
     messages.iter().map(read).collect()

@@ -76,7 +76,7 @@ impl Journal {
         let records = read()
             .map_err(with_path(&directory.0))?
             .into_iter()
-            .map(|it| (it.add.id.clone(), it))
+            .map(|record| (record.add.id.clone(), record))
             .collect();
         Ok(Journal {
             directory,
@@ -130,19 +130,19 @@ impl Journal {
             record
                 .addresses
                 .iter()
-                .map(|it| it.address.addr())
+                .map(|attached| attached.address.addr())
                 .collect::<BTreeSet<_>>()
         };
-        let differs = |it: &&Record| {
+        let differs = |record: &&Record| {
             state
                 .records
-                .get(&it.add.id)
-                .is_some_and(|own| own.recorded && ips(own) != ips(it))
+                .get(&record.add.id)
+                .is_some_and(|own| own.recorded && ips(own) != ips(record))
         };
         listed
             .iter()
             .filter(differs)
-            .map(|it| it.add.id.clone())
+            .map(|record| record.add.id.clone())
             .collect()
     }
 

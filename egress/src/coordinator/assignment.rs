@@ -43,11 +43,11 @@ impl Coordinator {
     fn update_route_sources(&mut self, states: &[AddressState]) {
         let mut sources = Sources::new();
         let mut previous = std::mem::take(&mut self.shared_ports);
-        for (it, state) in self.placements.list_egress_ips().zip(states) {
+        for (item, state) in self.placements.list_egress_ips().zip(states) {
             let shared = self
                 .shared_ports
-                .entry(it.address)
-                .or_insert_with(|| previous.remove(&it.address).unwrap_or_default());
+                .entry(item.address)
+                .or_insert_with(|| previous.remove(&item.address).unwrap_or_default());
             // A Node that stops hosting an IP may lose its connections, even if it gets the IP
             // back.
             let is_hosted = state.host().is_some();
@@ -58,23 +58,23 @@ impl Coordinator {
             let keeps_ports = self
                 .placements
                 .steering
-                .get(&it.egress)
-                .is_some_and(|it| it.keeps_ports);
+                .get(&item.egress)
+                .is_some_and(|steering| steering.keeps_ports);
             let exit = state.node().map(|node| {
                 let agent = self.sessions.agents.get(node);
                 let boot = agent.and_then(|agent| Some(&agent.desired.as_ref()?.boot));
                 let kept = agent
-                    .and_then(|agent| agent.carried.get(&it.address))
-                    .map(|it| it.kept_shared_block);
+                    .and_then(|agent| agent.carried.get(&item.address))
+                    .map(|hosted| hosted.kept_shared_block);
                 let block = shared.choose_block(node, boot, kept, is_hosted);
                 Exit {
-                    address: it.address,
+                    address: item.address,
                     node: node.clone(),
                     is_hosted,
                     shared_block: if keeps_ports { 0 } else { block },
                 }
             });
-            sources.entry(it.egress.clone()).or_default().extend(exit);
+            sources.entry(item.egress.clone()).or_default().extend(exit);
         }
         self.routes.set_sources(sources);
     }
@@ -82,10 +82,14 @@ impl Coordinator {
     /// Recovers a previous leader's choice of shared ports from an agent's routes.
     pub(super) fn adopt_shared_ports(&mut self, routes: &[v1::PodRoute]) {
         for route in routes {
-            let others = route
-                .by_destination
-                .iter()
-                .map(|it| (&it.source, &it.egress_node, it.shared_block, it.realised));
+            let others = route.by_destination.iter().map(|path| {
+                (
+                    &path.source,
+                    &path.egress_node,
+                    path.shared_block,
+                    path.realised,
+                )
+            });
             let default = (
                 &route.source,
                 &route.egress_node,
@@ -117,7 +121,8 @@ impl Coordinator {
         let Some(agent) = self.sessions.agents.get(node) else {
             return;
         };
-        let find_used_block = |it: &v1::CarriedAddress| it.realised.then_some(it.kept_shared_block);
+        let find_used_block =
+            |hosted: &v1::CarriedAddress| hosted.realised.then_some(hosted.kept_shared_block);
 
         for hosted in report
             .carried
@@ -151,30 +156,30 @@ impl Coordinator {
     pub(super) fn complete_earlier_hand_overs(&self, hand_overs: &mut [v1::HandOver]) {
         let is_whole = hand_overs
             .iter()
-            .map(|it| it.connections.len())
+            .map(|hand_over| hand_over.connections.len())
             .sum::<usize>()
             < SMALL_HAND_OVER_MAX;
 
-        for it in hand_overs
+        for hand_over in hand_overs
             .iter_mut()
-            .filter(|it| is_whole && it.shared_block.is_none())
+            .filter(|hand_over| is_whole && hand_over.shared_block.is_none())
         {
-            let ports = it
+            let ports = hand_over
                 .address
                 .parse()
                 .ok()
                 .and_then(|address| self.shared_ports.get(&address));
-            it.shared_block = ports
-                .filter(|it| !it.is_guess())
+            hand_over.shared_block = ports
+                .filter(|ports| !ports.is_guess())
                 .map(SharedPorts::last_block);
         }
     }
 
     fn publish_states(&mut self, mut states: Vec<AddressState>, turn: Turn) {
         let faulty = self.health.cut_off_nodes(turn.now);
-        for (it, state) in self.placements.addresses.iter().zip(&mut states) {
+        for (item, state) in self.placements.addresses.iter().zip(&mut states) {
             if let AddressState::Hosted(node) = state
-                && let Some(why) = self.find_fault(it, node, &faulty, turn.now)
+                && let Some(why) = self.find_fault(item, node, &faulty, turn.now)
             {
                 *state = AddressState::Impaired(node.clone(), why);
             }
@@ -209,10 +214,10 @@ impl Coordinator {
             .placements
             .pools
             .iter()
-            .filter(|it| it.message.vlan != 0);
+            .filter(|pool| pool.message.vlan != 0);
         routed
             .chain(steered)
-            .chain(tagged.map(|it| (it.name.clone(), Feature::Vlans)))
+            .chain(tagged.map(|pool| (pool.name.clone(), Feature::Vlans)))
             .collect()
     }
 
@@ -283,33 +288,35 @@ impl Coordinator {
     /// Finds the reason why a hosted egress IP passes no traffic.
     fn find_fault(
         &self,
-        it: &Item,
+        item: &Item,
         node: &Name,
         faulty: &HashMap<Option<&str>, BTreeSet<&Name>>,
         now: Instant,
     ) -> Option<String> {
         let cut_off = |other: &&Name| {
-            let why = self.health.find_path_fault(other, it.address, node, now)?;
+            let why = self
+                .health
+                .find_path_fault(other, item.address, node, now)?;
             self.routes
                 .ips_used_on(other)
-                .any(|ip| ip == it.address)
+                .any(|ip| ip == item.address)
                 .then(|| format!("on Node {other}, {why}"))
         };
         let mut others = [None, Some(&**node)]
             .into_iter()
             .filter_map(|peer| faulty.get(&peer))
             .flatten();
-        it.pool
+        item.pool
             .as_ref()
             .and_then(|pool| self.health.find_pool_fault(node, pool, now))
-            .or_else(|| self.find_mapping_fault(it.address, node))
-            .or_else(|| self.routes.explain_old_agent_drop(&it.egress, None))
+            .or_else(|| self.find_mapping_fault(item.address, node))
+            .or_else(|| self.routes.explain_old_agent_drop(&item.egress, None))
             .or_else(|| others.find_map(cut_off))
             .or_else(|| {
                 Some(
                     self.traffic
-                        .faults_of(it.address)
-                        .find(|fault| self.traffic.is_outage(it.address, fault))?
+                        .faults_of(item.address)
+                        .find(|fault| self.traffic.is_outage(item.address, fault))?
                         .message
                         .clone(),
                 )

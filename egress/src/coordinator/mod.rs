@@ -136,7 +136,7 @@ impl Coordinator {
         let witnesses = WitnessSets::new(cluster_id, ledger.witnesses(), now);
         let recorded = ledger
             .sessions()
-            .map(|(node, it)| (node.clone(), it.clone()));
+            .map(|(node, session)| (node.clone(), session.clone()));
         let mut sessions = Sessions::new(
             options,
             recorded,
@@ -203,7 +203,10 @@ impl Coordinator {
                 report,
                 is_renewed,
             } => {
-                let is_current = self.streams.get(&node).is_some_and(|it| it.id == stream);
+                let is_current = self
+                    .streams
+                    .get(&node)
+                    .is_some_and(|open| open.id == stream);
                 if is_current {
                     self.handle_heartbeat(&node, *report, is_pod_running, now);
                 }
@@ -216,12 +219,7 @@ impl Coordinator {
             Input::Kubernetes(update) => self.handle_cluster_update(update),
             Input::Speaker(node, config) => {
                 self.bgp.set_speaker(&node, config);
-                if self.sessions.watchlist.contains(&node) {
-                    &mut self.due
-                } else {
-                    &mut self.deferred
-                }
-                .insert(node);
+                self.schedule_order(node);
             }
             Input::ProposalEnded(rows, outcome) => self.handle_proposal_end(rows, outcome, now),
             Input::UnreadyNetworks(nodes) => {
@@ -229,6 +227,15 @@ impl Coordinator {
                 self.has_changed = true;
             }
             Input::LedgerChanged => self.ledger_copy = LedgerCopy::Stale,
+        }
+    }
+
+    /// The orders of unwatched agents are deferred, so that they cannot delay a failover.
+    fn schedule_order(&mut self, node: Name) {
+        if self.sessions.watchlist.contains(&node) {
+            self.due.insert(node);
+        } else {
+            self.deferred.insert(node);
         }
     }
 
@@ -284,10 +291,13 @@ impl Coordinator {
         if is_tick {
             self.expire_leases(turn);
         }
+
+        // Another replica may lead by now, so this one must neither assign IPs nor send orders.
         if !turn.is_leader {
             self.outputs.push(Output::FailoverBlocker(None));
             return std::mem::take(&mut self.outputs);
         }
+
         let is_review = turn.now - self.last_review >= REVIEW_INTERVAL;
         if is_review {
             self.review_faults(turn);
@@ -331,7 +341,7 @@ impl Coordinator {
             self.is_round_due |= self
                 .cluster
                 .as_ref()
-                .is_some_and(|it| self.topology.set(self.placements.build_topology(it)));
+                .is_some_and(|cluster| self.topology.set(self.placements.build_topology(cluster)));
         }
     }
 

@@ -23,10 +23,14 @@ impl Coordinator {
     /// Keeps kubelet liveness until every Node with a placement has a session, so that enabling
     /// sessions moves no IP.
     pub(super) fn desired_liveness(&self, now: Instant) -> Liveness {
-        let waits = |place: &Place| matches!(place, Place::On(node) if self.sessions.agents.get(node).is_none_or(|it| !it.accepts_new_ips()));
+        let waits = |place: &Place| matches!(place, Place::On(node) if self.sessions.agents.get(node).is_none_or(|agent| !agent.accepts_new_ips()));
         let is_early = || {
             now - self.started_at < FIRST_SESSIONS_TIMEOUT
-                && self.placements.addresses.iter().any(|it| waits(&it.place))
+                && self
+                    .placements
+                    .addresses
+                    .iter()
+                    .any(|item| waits(&item.place))
         };
         if self.liveness == Liveness::Kubelet && is_early() {
             return Liveness::Kubelet;
@@ -35,6 +39,7 @@ impl Coordinator {
     }
 
     pub(super) fn propose_sessions(&mut self, now: Instant) {
+        // `Sessions` tracks one proposal at a time, whose end leads to the next.
         if self.pending_proposals.contains(&Rows::Sessions) {
             return;
         }
@@ -83,6 +88,7 @@ impl Coordinator {
     }
 
     pub(super) fn propose_exclusions(&mut self, now: Instant) {
+        // An exclusion moves IPs, so a new leader first waits for the Nodes and their reports.
         let is_informed = self.placements.has_version_2
             && self.cluster.is_some()
             && self.sessions.are_holders_known();
@@ -101,14 +107,14 @@ impl Coordinator {
             let before = self.placements.exclusions.get(node);
             let mut added = pools
                 .iter()
-                .filter(|pool| before.is_none_or(|it| !it.contains(*pool)))
+                .filter(|pool| before.is_none_or(|excluded| !excluded.contains(*pool)))
                 .peekable();
             if added.peek().is_none() {
                 continue;
             }
             for pool in added.clone() {
-                if self.placements.list_placed().any(|(it, host)| {
-                    host == node && !it.is_floating() && it.pool.as_ref() == Some(pool)
+                if self.placements.list_placed().any(|(item, host)| {
+                    host == node && !item.is_floating() && item.pool.as_ref() == Some(pool)
                 }) {
                     self.health.record_move(node, pool, now);
                 }
@@ -120,7 +126,7 @@ impl Coordinator {
                     .placements
                     .nodes
                     .get(node)
-                    .is_some_and(|it| it.is_cordoned) =>
+                    .is_some_and(|host| host.is_cordoned) =>
                 {
                     "the Node is cordoned".to_owned()
                 }

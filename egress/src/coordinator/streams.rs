@@ -54,7 +54,7 @@ impl Coordinator {
         self.outputs.extend(
             self.admission
                 .enqueue(stream, hello)
-                .map(|it| Output::Stream(it, StreamOutput::Close)),
+                .map(|id| Output::Stream(id, StreamOutput::Close)),
         );
         if self.sessions.watchlist.contains(&node) {
             self.admit_stream(&node, now);
@@ -63,7 +63,7 @@ impl Coordinator {
 
     pub(super) fn handle_closed(&mut self, node: &Name, stream: u64) {
         self.admission.remove_closed(node, stream);
-        if self.streams.get(node).is_some_and(|it| it.id == stream) {
+        if self.streams.get(node).is_some_and(|open| open.id == stream) {
             self.close_stream(node);
         } else {
             self.outputs
@@ -137,7 +137,7 @@ impl Coordinator {
             },
         );
         self.outputs
-            .extend(replaced.map(|it| Output::Stream(it.id, StreamOutput::Close)));
+            .extend(replaced.map(|open| Output::Stream(open.id, StreamOutput::Close)));
         let lease_ms = to_millis(lease);
         let restart_lease_ms = Some(to_millis(self.options.restart_lease));
         StreamOutput::Welcome(v1::Welcome {
@@ -151,7 +151,7 @@ impl Coordinator {
         self.outputs.extend(
             self.streams
                 .remove(node)
-                .map(|it| Output::Stream(it.id, StreamOutput::Close)),
+                .map(|open| Output::Stream(open.id, StreamOutput::Close)),
         );
         self.routes.reset_node(node);
         self.sessions.close_stream(node);
@@ -164,7 +164,7 @@ impl Coordinator {
                 .sessions
                 .agents
                 .get(node)
-                .is_some_and(|it| it.may_hold.as_ref().is_none_or(|held| !held.is_empty()))
+                .is_some_and(|agent| agent.may_hold.as_ref().is_none_or(|held| !held.is_empty()))
     }
 
     pub(super) fn handle_heartbeat(
@@ -221,20 +221,21 @@ impl Coordinator {
         let has_floating_ips = || {
             self.placements
                 .list_placed()
-                .any(|(it, host)| host == node && it.is_floating())
+                .any(|(item, host)| host == node && item.is_floating())
         };
-        let is_leaving = |it: &ClusterNode| it.leaving && !(it.cordoned && has_floating_ips());
+        let is_leaving =
+            |listed: &ClusterNode| listed.leaving && !(listed.cordoned && has_floating_ips());
         if self
             .cluster
             .as_ref()
-            .is_some_and(|it| it.nodes.get(node).is_none_or(is_leaving))
+            .is_some_and(|cluster| cluster.nodes.get(node).is_none_or(is_leaving))
         {
             return true;
         }
         // Until the Pods are listed, the stop may as well be an upgrade. A Cilium policy cannot
         // follow its IP before then, and a move would break all its connections.
-        let is_for_policy = |(it, host): (&Item, &Name)| {
-            host == node && (it.egress.starts_with(EGRESS_PREFIX) || it.is_floating())
+        let is_for_policy = |(item, host): (&Item, &Name)| {
+            host == node && (item.egress.starts_with(EGRESS_PREFIX) || item.is_floating())
         };
         let may_be_shutdown =
             || self.cluster.is_some() || !self.placements.list_placed().any(is_for_policy);
@@ -271,9 +272,9 @@ impl Coordinator {
             let nodes = route
                 .by_destination
                 .iter()
-                .map(|it| &it.egress_node)
+                .map(|path| &path.egress_node)
                 .chain([&route.egress_node]);
-            for node in nodes.filter(|it| ***it != **reporter) {
+            for node in nodes.filter(|node| ***node != **reporter) {
                 self.admit_stream(&node.into(), now);
             }
         }
@@ -290,7 +291,7 @@ impl Coordinator {
                 report
                     .health
                     .as_ref()
-                    .is_none_or(|it| it.keeps_source_ports),
+                    .is_none_or(|report| report.keeps_source_ports),
             );
         }
         self.adopt_shared_ports(&report.routes);
@@ -334,7 +335,7 @@ impl Coordinator {
             .sessions
             .agents
             .get(node)
-            .is_some_and(|it| it.may_hold.iter().any(|all| !all.is_empty()));
+            .is_some_and(|agent| agent.may_hold.iter().any(|all| !all.is_empty()));
         self.has_changed |= may_hold || self.sessions.watchlist.contains(node);
     }
 
@@ -345,22 +346,19 @@ impl Coordinator {
             self.due.append(&mut self.routes.take_changed_nodes());
         }
         for node in std::mem::take(&mut self.due) {
-            if !self
-                .sessions
-                .agents
-                .get(&node)
-                .is_some_and(|it| it.has_stream() && !it.has_outdated_stream(self.options.lease))
-            {
+            if !self.sessions.agents.get(&node).is_some_and(|agent| {
+                agent.has_stream() && !agent.has_outdated_stream(self.options.lease)
+            }) {
                 self.close_stream(&node);
-            } else if let Some(stream) = self.streams.get(&node).map(|it| it.id) {
+            } else if let Some(stream) = self.streams.get(&node).map(|open| open.id) {
                 let order = self.build_order(&node, now);
                 let delegation = self.update_delegation(&node, order.as_ref(), now);
                 let outputs = order
-                    .map(|it| StreamOutput::Order(Box::new(it)))
+                    .map(|order| StreamOutput::Order(Box::new(order)))
                     .into_iter()
                     .chain(delegation);
                 self.outputs
-                    .extend(outputs.map(|it| Output::Stream(stream, it)));
+                    .extend(outputs.map(|output| Output::Stream(stream, output)));
             }
         }
     }
@@ -396,7 +394,7 @@ impl Coordinator {
             .cluster
             .as_ref()
             .map(|_| self.nodes_awaiting_pods.contains(node))
-            .filter(|it| Some(*it) != stream.awaits_pods);
+            .filter(|awaits| Some(*awaits) != stream.awaits_pods);
         let bgp = self.bgp.unsent_config(node);
         let stale_map = stream
             .floating_digest

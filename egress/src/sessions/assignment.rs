@@ -43,12 +43,14 @@ struct Decisions {
 
 impl Decisions {
     /// Of several Egresses with one static IP, the first counts.
-    fn assign(&mut self, node: &Name, it: &Item, epoch: u64) {
+    fn assign(&mut self, node: &Name, item: &Item, epoch: u64) {
         let of_node = self.assignments.entry(node.clone()).or_default();
-        of_node.entry(it.address).or_insert_with(|| v1::Assignment {
-            epoch,
-            ..it.assignment.clone()
-        });
+        of_node
+            .entry(item.address)
+            .or_insert_with(|| v1::Assignment {
+                epoch,
+                ..item.assignment.clone()
+            });
     }
 }
 
@@ -72,7 +74,7 @@ impl Sessions {
         let states: Vec<_> = placements
             .addresses
             .iter()
-            .map(|it| self.assign_ip(it, &survey, &mut decisions))
+            .map(|item| self.assign_ip(item, &survey, &mut decisions))
             .collect();
 
         self.advance_moves(placements, &states, &mut decisions, now);
@@ -105,9 +107,9 @@ impl Sessions {
         };
 
         let tied = placements.addresses.iter().filter(
-            |it| matches!(&it.place, Place::Static(owner) if !has_successor(it.address, owner)),
+            |item| matches!(&item.place, Place::Static(owner) if !has_successor(item.address, owner)),
         );
-        tied.map(|it| (&it.egress, it.address)).collect()
+        tied.map(|item| (&item.egress, item.address)).collect()
     }
 
     fn list_holders(&self) -> Holders {
@@ -126,13 +128,13 @@ impl Sessions {
         if placements
             .addresses
             .iter()
-            .any(|it| matches!(it.place, Place::Static(_)))
+            .any(|item| matches!(item.place, Place::Static(_)))
         {
             for (node, agent) in self.agents.iter().filter(|(_, agent)| agent.may_host_ips()) {
                 agent
                     .own_addresses
                     .iter()
-                    .for_each(|it| listings.entry(*it).or_default().push((node, agent)));
+                    .for_each(|address| listings.entry(*address).or_default().push((node, agent)));
             }
         }
         listings
@@ -142,20 +144,23 @@ impl Sessions {
     fn begin_moves(&mut self, placements: &Placements, holders: &Holders, now: Instant) {
         let placed: HashMap<_, _> = placements
             .list_placed()
-            .map(|(it, _)| (it.address, it.assignment.epoch))
+            .map(|(item, _)| (item.address, item.assignment.epoch))
             .collect();
         self.moves
             .end_obsolete(|address| placed.get(&address).copied());
 
         // A floating IP's connections end with its Pod, so it has none to hand over.
-        for (it, next) in placements.list_placed().filter(|(it, _)| !it.is_floating()) {
-            let holder = match holders.get(&it.address).map(Vec::as_slice) {
+        for (item, next) in placements
+            .list_placed()
+            .filter(|(item, _)| !item.is_floating())
+        {
+            let holder = match holders.get(&item.address).map(Vec::as_slice) {
                 Some([only]) if only != next => Some(only),
                 _ => None,
             };
             if self
                 .moves
-                .direct(it.address, holder, next, it.assignment.epoch, now)
+                .direct(item.address, holder, next, item.assignment.epoch, now)
             {
                 self.agents
                     .entry(next.clone())
@@ -172,63 +177,68 @@ impl Sessions {
         decisions: &mut Decisions,
         now: Instant,
     ) {
-        for (it, state) in placements.addresses.iter().zip(states) {
-            let Place::On(next) = &it.place else { continue };
+        for (item, state) in placements.addresses.iter().zip(states) {
+            let Place::On(next) = &item.place else {
+                continue;
+            };
             let assignment = decisions
                 .assignments
                 .get(next)
-                .and_then(|all| all.get(&it.address));
+                .and_then(|all| all.get(&item.address));
 
-            if let Some(why) = decisions.delayed.remove(&it.address) {
-                self.moves.record_obstacle(it.address, why, now);
+            if let Some(why) = decisions.delayed.remove(&item.address) {
+                self.moves.record_obstacle(item.address, why, now);
             } else if matches!(state, AddressState::Hosted(node) if node == next) {
-                self.moves.finish(it.address);
+                self.moves.finish(item.address);
             } else if assignment.is_some() {
-                self.moves.record_assignment(it.address);
+                self.moves.record_assignment(item.address);
             }
         }
     }
 
-    fn assign_ip(&self, it: &Item, survey: &Survey, decisions: &mut Decisions) -> AddressState {
-        if let Some(node) = self.keep_inherited_ip(it, survey, decisions) {
+    fn assign_ip(&self, item: &Item, survey: &Survey, decisions: &mut Decisions) -> AddressState {
+        if let Some(node) = self.keep_inherited_ip(item, survey, decisions) {
             return self.describe_hosting(
-                it.address,
+                item.address,
                 node,
-                self.agents[node].carried.get(&it.address),
+                self.agents[node].carried.get(&item.address),
             );
         }
 
         // Continuing an assignment is always safe, and stopping it helps only if nothing else
         // delays the move.
-        if let Some((holder, previous)) = self.find_previous_placement(it, survey)
-            && let Some(why) = self.find_reason_to_stay(it, holder, survey)
+        if let Some((holder, previous)) = self.find_previous_placement(item, survey)
+            && let Some(why) = self.find_reason_to_stay(item, holder, survey)
         {
-            decisions.assign(holder, it, previous.epoch);
-            decisions.delayed.insert(it.address, why);
+            decisions.assign(holder, item, previous.epoch);
+            decisions.delayed.insert(item.address, why);
             return self.describe_hosting(
-                it.address,
+                item.address,
                 holder,
-                self.agents[holder].find_carried(it.address, previous),
+                self.agents[holder].find_carried(item.address, previous),
             );
         }
 
-        let (node, agent) = match self.find_host(it, survey.placements, &survey.listings) {
+        let (node, agent) = match self.find_host(item, survey.placements, &survey.listings) {
             Ok(host) => host,
             Err(state) => return state,
         };
         if agent.last_heartbeat.is_none()
-            && agent.may_hold.iter().any(|held| held.contains(&it.address))
+            && agent
+                .may_hold
+                .iter()
+                .any(|held| held.contains(&item.address))
         {
             // It has been restarting since before this term.
             let realised = v1::CarriedAddress {
                 realised: true,
                 ..Default::default()
             };
-            return self.describe_hosting(it.address, node, Some(&realised));
+            return self.describe_hosting(item.address, node, Some(&realised));
         }
-        if !agent.was_assigned(it.address, it.assignment.epoch) {
+        if !agent.was_assigned(item.address, item.assignment.epoch) {
             let other_holder = survey
-                .holders_of(it.address)
+                .holders_of(item.address)
                 .iter()
                 .find(|holder| *holder != node);
             if let Some(why) = self.find_obstacle(node, other_holder, survey) {
@@ -236,11 +246,11 @@ impl Sessions {
             }
         }
 
-        decisions.assign(node, it, it.assignment.epoch);
+        decisions.assign(node, item, item.assignment.epoch);
         self.describe_hosting(
-            it.address,
+            item.address,
             node,
-            agent.find_carried(it.address, &it.assignment),
+            agent.find_carried(item.address, &item.assignment),
         )
     }
 
@@ -248,30 +258,30 @@ impl Sessions {
     /// hosting it.
     fn find_previous_placement<'a>(
         &'a self,
-        it: &Item,
+        item: &Item,
         survey: &'a Survey,
     ) -> Option<(&'a Name, &'a v1::Assignment)> {
-        let [holder] = survey.holders_of(it.address) else {
+        let [holder] = survey.holders_of(item.address) else {
             return None;
         };
         let agent = Some(&self.agents[holder]).filter(|agent| agent.may_host_ips())?;
         let assigned = agent
-            .assignment_of(it.address)
-            .filter(|old| old.egress == it.assignment.egress)?;
+            .assignment_of(item.address)
+            .filter(|old| old.egress == item.assignment.egress)?;
 
-        let is_earlier = assigned.epoch != 0 && assigned.epoch != it.assignment.epoch;
-        (is_earlier && !it.is_floating() && matches!(it.place, Place::On(_)))
+        let is_earlier = assigned.epoch != 0 && assigned.epoch != item.assignment.epoch;
+        (is_earlier && !item.is_floating() && matches!(item.place, Place::On(_)))
             .then_some((holder, assigned))
     }
 
     /// Why the next Node could not take the IP if its holder released it now.
-    fn find_reason_to_stay(&self, it: &Item, holder: &Name, survey: &Survey) -> Option<String> {
-        let Ok((next, agent)) = self.find_host(it, survey.placements, &survey.listings) else {
+    fn find_reason_to_stay(&self, item: &Item, holder: &Name, survey: &Survey) -> Option<String> {
+        let Ok((next, agent)) = self.find_host(item, survey.placements, &survey.listings) else {
             return Some("no agent there can host it".to_owned());
         };
 
         let has_answered =
-            next == holder || (agent.has_stream() && self.moves.has_answer(it.address));
+            next == holder || (agent.has_stream() && self.moves.has_answer(item.address));
         self.find_obstacle(next, None, survey)
             .or_else(|| (!has_answered).then(|| "its agent has not answered".to_owned()))
     }
@@ -327,8 +337,10 @@ impl Sessions {
         reported: Option<&v1::CarriedAddress>,
     ) -> AddressState {
         match (reported, self.explain_silence(node)) {
-            (Some(it), None) if it.realised => AddressState::Hosted(node.clone()),
-            (Some(it), Some(why)) if it.realised => AddressState::Impaired(node.clone(), why),
+            (Some(report), None) if report.realised => AddressState::Hosted(node.clone()),
+            (Some(report), Some(why)) if report.realised => {
+                AddressState::Impaired(node.clone(), why)
+            }
             (Some(v1::CarriedAddress { obstacle, .. }), _) if !obstacle.is_empty() => {
                 AddressState::Blocked(format!("Node {node} cannot host {address}: {obstacle}"))
             }
@@ -342,18 +354,18 @@ impl Sessions {
     /// If several Nodes claim the IP, only one is right, so no claim revokes another.
     fn keep_inherited_ip<'a>(
         &self,
-        it: &Item,
+        item: &Item,
         survey: &'a Survey,
         decisions: &mut Decisions,
     ) -> Option<&'a Name> {
-        let pool = it
+        let pool = item
             .pool
             .as_ref()
-            .filter(|_| self.is_recovering && !matches!(it.place, Place::Refused(_)))?;
-        let holders = survey.holders_of(it.address);
+            .filter(|_| self.is_recovering && !matches!(item.place, Place::Refused(_)))?;
+        let holders = survey.holders_of(item.address);
         let has_placement = |agent: &Agent| {
-            !agent.inherited.contains_key(&it.address)
-                && agent.was_assigned(it.address, it.assignment.epoch)
+            !agent.inherited.contains_key(&item.address)
+                && agent.was_assigned(item.address, item.assignment.epoch)
         };
         if holders.iter().any(|node| has_placement(&self.agents[node])) {
             return None;
@@ -363,21 +375,25 @@ impl Sessions {
         for node in holders {
             let agent = &self.agents[node];
             let may_keep = agent.may_host_ips() && survey.placements.pool_selects_node(pool, node);
-            let Some(&epoch) = agent.inherited.get(&it.address).filter(|_| may_keep) else {
+            let Some(&epoch) = agent.inherited.get(&item.address).filter(|_| may_keep) else {
                 continue;
             };
 
-            let is_placed_here = matches!(&it.place, Place::On(placed) if placed == node);
+            let is_placed_here = matches!(&item.place, Place::On(placed) if placed == node);
             decisions.assign(
                 node,
-                it,
+                item,
                 if is_placed_here {
-                    it.assignment.epoch
+                    item.assignment.epoch
                 } else {
                     epoch
                 },
             );
-            host = host.filter(|_| !is_placed_here).or(Some(node));
+
+            // Of several claimants, the one that the ledger has chosen counts as the host.
+            if is_placed_here || host.is_none() {
+                host = Some(node);
+            }
         }
         host
     }
@@ -385,25 +401,25 @@ impl Sessions {
     /// The Node that is to host an address, if its agent can.
     fn find_host<'a>(
         &'a self,
-        it: &'a Item,
+        item: &'a Item,
         placements: &Placements,
         listings: &Listings<'a>,
     ) -> Result<(&'a Name, &'a Agent), AddressState> {
-        let address = it.address;
-        match &it.place {
+        let address = item.address;
+        match &item.place {
             Place::Nowhere => Err(AddressState::Unplaced),
             Place::Refused(why) => Err(AddressState::Blocked(why.clone())),
             Place::On(node) => match self.agents.get(node) {
-                Some(agent) if agent.ignores_vlans && it.assignment.vlan != 0 => Err(
+                Some(agent) if agent.ignores_vlans && item.assignment.vlan != 0 => Err(
                     AddressState::Blocked(format!("Node {node} cannot tag its frames")),
                 ),
-                Some(agent) if agent.ignores_floating_ips && it.is_floating() => Err(AddressState::Blocked(format!(
+                Some(agent) if agent.ignores_floating_ips && item.is_floating() => Err(AddressState::Blocked(format!(
                     "the agent on Node {node} is too old for floating IPs, or runs with --egress-cilium, so the Pod's \
                      outbound traffic may leak under another source"
 ))),
 Some(agent) if agent.may_host_ips() => Ok((node, agent)),
-                Some(agent) if it.is_floating() && !agent.error.is_empty() => Err(AddressState::Blocked(format!("the agent on Node {node} has withdrawn: {}", agent.error))),
-_ if it.is_floating() => Err(AddressState::Waiting(node.clone(), "no agent is connected there, so the Pod's outbound traffic may leak with the Node's IP".to_owned())),
+                Some(agent) if item.is_floating() && !agent.error.is_empty() => Err(AddressState::Blocked(format!("the agent on Node {node} has withdrawn: {}", agent.error))),
+_ if item.is_floating() => Err(AddressState::Waiting(node.clone(), "no agent is connected there, so the Pod's outbound traffic may leak with the Node's IP".to_owned())),
 Some(agent) if agent.state() == Some(&SessionState::Vanished) => {
                     Err(AddressState::Blocked(format!(
                         "{address} stays on Node {node}, because many agents became unresponsive at once: if the Node has \

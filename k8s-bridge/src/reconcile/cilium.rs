@@ -43,7 +43,7 @@ impl Reconciler {
             } else if matches!(state, Some(SyncState::Synced | SyncState::Missing)) {
                 let mut policies = self.objects.cache.list(Kind::CiliumPolicy);
                 policies.sort_by_key(|(_, live)| {
-                    as_policy(live).and_then(|it| it.metadata.creation_timestamp)
+                    as_policy(live).and_then(|policy| policy.metadata.creation_timestamp)
                 });
                 for (key, live) in &policies {
                     let is_changed = versions
@@ -115,8 +115,8 @@ impl Reconciler {
                 Ok(outcomes) => {
                     outcomes
                         .iter()
-                        .filter_map(|it| it.as_ref().err())
-                        .for_each(|it| self.feedback.report.failed(it));
+                        .filter_map(|outcome| outcome.as_ref().err())
+                        .for_each(|rejection| self.feedback.report.failed(rejection));
                 }
                 Err(error) => self.feedback.report.failed(&error),
             }

@@ -90,7 +90,7 @@ impl Reconciler {
                         // deletion no watch showed.
                         if objects
                             .iter()
-                            .filter_map(|it| self.ledger.recorded_uid(it))
+                            .filter_map(|object| self.ledger.recorded_uid(object))
                             .any(|recorded| recorded != uid)
                         {
                             unproven.push(key.clone());
@@ -323,8 +323,13 @@ impl Reconciler {
             .as_ref()
             .filter(|_| pod.metadata.deletion_timestamp.is_some());
         node.is_some_and(|node| {
-            self.ledger
-                .read(|it| it.tables().nodes().get(node).is_some_and(|row| row.fenced))
+            self.ledger.read(|ledger| {
+                ledger
+                    .tables()
+                    .nodes()
+                    .get(node)
+                    .is_some_and(|row| row.fenced)
+            })
         })
     }
 

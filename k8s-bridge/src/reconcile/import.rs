@@ -122,7 +122,7 @@ impl Reconciler {
             };
             let mut reported = pod.reported_addresses();
             reported.truncate(PER_POD_MAX);
-            reported.retain(|it| ranges.iter().any(|range| range.contains(it.address)));
+            reported.retain(|shown| ranges.iter().any(|range| range.contains(shown.address)));
             if reported.is_empty()
                 || !pod.has_sandbox()
                 || self.is_terminating_on_fenced_node(&live)
@@ -139,7 +139,7 @@ impl Reconciler {
             );
             let bindings: Vec<Action> = translated
                 .into_iter()
-                .flat_map(|it| it.action.into_iter().chain(it.further))
+                .flat_map(|translated| translated.action.into_iter().chain(translated.further))
                 .collect();
             for shown in reported {
                 let interface = shown

@@ -32,6 +32,14 @@ struct ClaimUsers {
     requested: Vec<IpAddr>,
 }
 
+/// What a claim requests in one family.
+#[derive(Clone, Copy)]
+enum Request {
+    Fixed(IpAddr),
+    /// Any IP will do, including one that the claim holds.
+    Any,
+}
+
 /// The state of one claim, while it is planned.
 struct ClaimPlan<'a> {
     ledger: &'a Ledger,
@@ -49,8 +57,7 @@ struct ClaimPlan<'a> {
 }
 
 impl ClaimPlan<'_> {
-    /// The IP that the claim requests in a family. `None` if any will do.
-    fn choose_address(&mut self, family: Family) -> Option<IpAddr> {
+    fn choose_address(&mut self, family: Family) -> Request {
         let of_family = |address: &IpAddr| Family::of(*address) == family;
         let held = self
             .ledger
@@ -60,6 +67,7 @@ impl ClaimPlan<'_> {
         let listed = self.reserve.spec.fixed.iter().copied().find(of_family);
         let written = listed.filter(|_| self.is_user_written);
 
+        // No request may take an IP from a VM that runs with it.
         let attached = held.filter(|address| self.ledger.attachments_of(*address).next().is_some());
         let running = self
             .users
@@ -71,7 +79,11 @@ impl ClaimPlan<'_> {
                 self.kept = Some(address);
             }
             self.take_from_pod(address);
-            return Some(address).filter(|_| listed.is_some() || held != Some(address));
+            return if listed.is_some() || held != Some(address) {
+                Request::Fixed(address)
+            } else {
+                Request::Any
+            };
         }
 
         let requested = self
@@ -83,9 +95,12 @@ impl ClaimPlan<'_> {
         let Some(held) = held else {
             let address = requested
                 .or(listed)
-                .or_else(|| self.find_inherited_address(family))?;
+                .or_else(|| self.find_inherited_address(family));
+            let Some(address) = address else {
+                return Request::Any;
+            };
             self.take_from_pod(address);
-            return Some(address);
+            return Request::Fixed(address);
         };
         let is_stuck = self.is_deleting && self.ledger.withheld(held) == Some(Withheld::Excluded);
 
@@ -98,7 +113,7 @@ impl ClaimPlan<'_> {
                 {
                     self.give_up(held, None);
                 }
-                Some(wanted)
+                Request::Fixed(wanted)
             }
             _ if self.is_cleared || is_stuck => {
                 self.give_up(
@@ -107,9 +122,10 @@ impl ClaimPlan<'_> {
                         owner: self.reserve.id.describe_owner().into(),
                     }),
                 );
-                None
+                Request::Any
             }
-            _ => listed.map(|_| held),
+            _ if listed.is_some() => Request::Fixed(held),
+            _ => Request::Any,
         }
     }
 
@@ -210,7 +226,10 @@ impl Reconciler {
             };
             let fixed: Vec<IpAddr> = Family::ALL
                 .into_iter()
-                .filter_map(|family| plan.choose_address(family))
+                .filter_map(|family| match plan.choose_address(family) {
+                    Request::Fixed(address) => Some(address),
+                    Request::Any => None,
+                })
                 .collect();
             (fixed, plan.taken, plan.given_up, plan.kept)
         });
@@ -267,7 +286,7 @@ impl Reconciler {
                 users.inherited.extend(
                     unclaimed
                         .into_iter()
-                        .flat_map(|it| self.list_running_addresses(&live, &it)),
+                        .flat_map(|interface| self.list_running_addresses(&live, &interface)),
                 );
                 continue;
             };
@@ -301,8 +320,10 @@ impl Reconciler {
         let reported = pod
             .reported_addresses()
             .into_iter()
-            .filter(|it| it.interface.as_ref() == Some(interface));
-        reported.map(|it| (it.address, live.uid.clone())).collect()
+            .filter(|shown| shown.interface.as_ref() == Some(interface));
+        reported
+            .map(|shown| (shown.address, live.uid.clone()))
+            .collect()
     }
 
     /// Queues the claims of a VM whose Pod has just been imported. They may be waiting for its IPs.

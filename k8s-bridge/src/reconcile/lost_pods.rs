@@ -69,7 +69,7 @@ impl Reconciler {
         if !self.are_nodes_synced() {
             let unrecorded: BTreeSet<Key> = lost
                 .iter()
-                .map(|it| Key::pod(&it.namespace, &it.name))
+                .map(|pod| Key::pod(&pod.namespace, &pod.name))
                 .collect();
             for key in &unrecorded {
                 self.queues.reconcile.retry(key.clone());

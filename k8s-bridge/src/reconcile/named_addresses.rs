@@ -83,8 +83,11 @@ fn list_named_addresses(live: &Live) -> Option<Vec<IpAddr>> {
             let secondary = pod
                 .reported_addresses()
                 .into_iter()
-                .filter(|it| it.network.is_some());
-            secondary.map(|it| it.address).take(PER_POD_MAX).collect()
+                .filter(|shown| shown.network.is_some());
+            secondary
+                .map(|shown| shown.address)
+                .take(PER_POD_MAX)
+                .collect()
         }
         Object::IpamClaim(claim) => {
             let parse = |text: &Name| address::parse(text.split('/').next()?).ok();

@@ -220,7 +220,7 @@ impl Reconciler {
         let used: Vec<IpAddr> = pod
             .reported_addresses()
             .into_iter()
-            .map(|it| it.address)
+            .map(|shown| shown.address)
             .collect();
         // The status shows only the first interface of a Pod.
         let is_attached = |address: &IpAddr| {
@@ -232,7 +232,7 @@ impl Reconciler {
         };
         let (attached, unused): (Vec<IpAddr>, Vec<IpAddr>) = reserved
             .into_iter()
-            .filter(|it| !used.contains(it))
+            .filter(|address| !used.contains(address))
             .partition(is_attached);
         if !unused.is_empty() {
             let unused: Vec<String> = unused.iter().map(ToString::to_string).collect();

@@ -39,7 +39,7 @@ impl Reconciler {
         if !is_protected {
             // Deletions and Nodes allocate nothing. They go on, because they may be what frees the
             // disks or moves an IP.
-            desired.retain(|it| it.live.is_none() || it.key.kind == Kind::Node);
+            desired.retain(|desired| desired.live.is_none() || desired.key.kind == Kind::Node);
             for key in &keys {
                 self.queues.reconcile.retry(key.clone());
             }

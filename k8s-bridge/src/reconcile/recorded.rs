@@ -82,7 +82,7 @@ fn is_slot_taken(ledger: &Ledger, item: &SetAside) -> bool {
             .tables()
             .grants()
             .get(&address)
-            .is_some_and(|it| Slot::of(&it.holder, address) == slot)
+            .is_some_and(|row| Slot::of(&row.holder, address) == slot)
     })
 }
 
@@ -113,7 +113,7 @@ pub fn limit_to_tenant(
             pool.kind == PoolKind::IpPool
         };
         is_open
-            && labels.is_none_or(|it| tenants.namespaces.matches(it))
+            && labels.is_none_or(|labels| tenants.namespaces.matches(labels))
             && tenants.quota.is_none_or(|quota| *count <= quota)
     });
     preferences.len() == total
@@ -246,7 +246,7 @@ impl Reconciler {
             .object
             .as_ref()
             .ok()
-            .filter(|it| it.metadata().annotations.contains_key(RECORD))?;
+            .filter(|object| object.metadata().annotations.contains_key(RECORD))?;
         if self.queues.read_records.contains(key, &live.uid) {
             return None;
         }

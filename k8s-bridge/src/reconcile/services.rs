@@ -63,14 +63,14 @@ impl Services {
 
     /// The claims of the existing Services. Retries until the API server responds.
     pub async fn collect_claims(&self) -> Vec<AdoptItem> {
-        let item = |it: LoadBalancer| {
+        let item = |balancer: LoadBalancer| {
             let by = AdoptedBy::Owner(Owner::Named {
-                name: it.name,
-                uid: it.uid,
+                name: balancer.name,
+                uid: balancer.uid,
             });
             Some(AdoptItem::Address {
-                pool: it.pool?,
-                address: it.address,
+                pool: balancer.pool?,
+                address: balancer.address,
                 by,
             })
         };
@@ -180,7 +180,7 @@ impl Services {
                 .list_load_balancers()
                 .await
                 .into_iter()
-                .map(|it| (it.name, it.uid))
+                .map(|balancer| (balancer.name, balancer.uid))
                 .collect();
             self.release(held.difference(&existing)).await;
         }
@@ -349,8 +349,8 @@ mod tests {
             (json!({}), &address, 1),
             (json!({POOL_ANNOTATION: "e"}), &json!([]), 0),
         ] {
-            api.put("/api/v1/services/web", |it| {
-                *it = service(annotations.clone(), ingress.clone());
+            api.put("/api/v1/services/web", |stored| {
+                *stored = service(annotations.clone(), ingress.clone());
             });
             services.release_deleted().await;
             assert_eq!(held(), expected, "{annotations} {ingress}");

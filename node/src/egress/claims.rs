@@ -45,19 +45,21 @@ impl Claims {
         options: &GatewayOptions,
         advertiser: Advertiser,
     ) -> Claims {
-        let installed = carried.iter().filter(|(it, _)| {
+        let installed = carried.iter().filter(|(address, _)| {
             network
                 .addresses
                 .iter()
-                .any(|own| own.network.addr() == **it)
+                .any(|own| own.network.addr() == **address)
         });
         let mut claims = Claims {
             all: installed
-                .map(|(it, epoch)| (*it, Claim::new(*epoch, Claim::HOSTED, Instant::now())))
+                .map(|(address, epoch)| {
+                    (*address, Claim::new(*epoch, Claim::HOSTED, Instant::now()))
+                })
                 .collect(),
             inherited: network
                 .agent_addresses()
-                .map(|it| (it.network.addr(), it.link))
+                .map(|own| (own.network.addr(), own.link))
                 .collect(),
             lifetime: u32::try_from(options.restart_lease.as_secs()).unwrap_or(0) + LINGER,
             probe_timeout: PROBE_TIMEOUT,
@@ -97,7 +99,7 @@ impl Claims {
             let others = route
                 .by_destination
                 .iter()
-                .map(|it| (&it.source, it.realised, it.shared_block));
+                .map(|path| (&path.source, path.realised, path.shared_block));
             let paths = others.chain([(&route.source, route.realised, route.shared_block)]);
 
             for (source, _, block) in
@@ -116,7 +118,11 @@ impl Claims {
 
     /// Moves the claims that a new epoch continues into that epoch.
     pub fn follow_epochs(&mut self, orders: &DesiredState) {
-        for (address, assignment) in orders.assignments.iter().filter(|(_, it)| it.is_continued) {
+        for (address, assignment) in orders
+            .assignments
+            .iter()
+            .filter(|(_, assignment)| assignment.is_continued)
+        {
             self.all
                 .entry(*address)
                 .and_modify(|claim| claim.epoch = assignment.epoch);
@@ -127,8 +133,8 @@ impl Claims {
     pub fn list_leased(&self) -> impl Iterator<Item = (IpAddr, &Claim)> {
         self.all
             .iter()
-            .filter(|(_, it)| it.is_hosted() && it.epoch != 0)
-            .map(|(address, it)| (*address, it))
+            .filter(|(_, claim)| claim.is_hosted() && claim.epoch != 0)
+            .map(|(address, claim)| (*address, claim))
     }
 
     /// A warning for each hosted IP that another host has claimed lately.
@@ -216,9 +222,9 @@ impl Claims {
         let routed = self.advertise_routed(network, wanted);
         let mut present: BTreeMap<_, _> = network
             .agent_addresses()
-            .map(|it| ((it.network.addr(), it.link), it.seconds_left))
+            .map(|own| ((own.network.addr(), own.link), own.seconds_left))
             .collect();
-        for (address, link) in present.keys().filter(|it| !wanted.contains(it)) {
+        for (address, link) in present.keys().filter(|key| !wanted.contains(key)) {
             routing::remove_address(netlink, *link, *address)?;
         }
         let has_changed = !present.keys().eq(wanted);
@@ -230,7 +236,7 @@ impl Claims {
         }
         for key @ &(address, link) in wanted
             .difference(&routed)
-            .filter(|it| present.get(it).is_none_or(|left| *left < self.lifetime))
+            .filter(|key| present.get(key).is_none_or(|left| *left < self.lifetime))
         {
             let result =
                 routing::put_address(netlink, network, link, address, self.lifetime + LINGER);
@@ -256,7 +262,7 @@ impl Claims {
             .collect();
         let present: LinkAddresses = network
             .agent_addresses()
-            .map(|it| (it.network.addr(), it.link))
+            .map(|own| (own.network.addr(), own.link))
             .collect();
         for (address, error) in self
             .advertiser

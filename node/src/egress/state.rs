@@ -166,7 +166,7 @@ impl State {
         let knows = |pods: &HashMap<_, String>| {
             addresses
                 .iter()
-                .all(|it| pods.get(it).is_some_and(|known| known == uid))
+                .all(|address| pods.get(address).is_some_and(|known| known == uid))
         };
         let without_leader = || is_inherited || (had_them && knows(&self.readings().restored));
         drop(

@@ -130,7 +130,7 @@ impl AddServer {
                             let addresses: Vec<_> = attached
                                 .addresses
                                 .iter()
-                                .map(|it| it.address.addr())
+                                .map(|ip| ip.address.addr())
                                 .collect();
                             gateway
                                 .wait_for_pod(&attached.pod_uid, &addresses, by == "journal")
@@ -160,8 +160,9 @@ impl AddServer {
     /// that, the controller would return the same address.
     async fn wait_for_conflict_report(&self, add: &Add) {
         let directory = &self.journal.directory;
-        let is_due =
-            |it: &Conflict| it.add.is_like(add) && directory.has_ended(&it.add.id).unwrap_or(false);
+        let is_due = |conflict: &Conflict| {
+            conflict.add.is_like(add) && directory.has_ended(&conflict.add.id).unwrap_or(false)
+        };
         let reported = async {
             while directory.read_conflicts().iter().any(is_due) {
                 sleep(RETRY_DELAY).await;

@@ -126,7 +126,8 @@ impl DataPlane {
 
         let mut forwarder = None;
         if options.forwards() {
-            let measured = move |it| drop(events.send(Event::Measured(Box::new(it))));
+            let measured =
+                move |measurements| drop(events.send(Event::Measured(Box::new(measurements))));
             let monitor = spawn_monitor(node.clone(), state.clone(), measured)?;
             forwarder = Some(Forwarder::new(state.clone(), monitor, &inherited));
         }
@@ -296,7 +297,7 @@ impl DataPlane {
         if self
             .forwarder
             .as_mut()
-            .is_some_and(|it| it.set_full_blocks(full_blocks))
+            .is_some_and(|forwarder| forwarder.set_full_blocks(full_blocks))
         {
             self.request_update(now);
         }
@@ -315,7 +316,7 @@ impl DataPlane {
                 .claims
                 .all
                 .get_mut(address)
-                .filter(|it| it.is_hosted() && it.interface.is_some())
+                .filter(|claim| claim.is_hosted() && claim.interface.is_some())
             {
                 debug!(%address, "announcing an egress IP again, because its connections get no answer");
                 claim.start_announcing();
@@ -378,9 +379,18 @@ impl DataPlane {
 
 /// The paths whose connections get no answer, each with its Pods' Node and its step.
 fn list_unanswered(report: &v1::TrafficReport) -> BTreeSet<(IpAddr, &str, Step)> {
-    let unanswered = report.stalls.iter().filter(|it| it.step() != Step::Sent);
+    let unanswered = report
+        .stalls
+        .iter()
+        .filter(|stall| stall.step() != Step::Sent);
     unanswered
-        .filter_map(|it| Some((it.address.parse().ok()?, it.pod_node.as_str(), it.step())))
+        .filter_map(|stall| {
+            Some((
+                stall.address.parse().ok()?,
+                stall.pod_node.as_str(),
+                stall.step(),
+            ))
+        })
         .collect()
 }
 

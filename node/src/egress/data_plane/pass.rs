@@ -63,7 +63,7 @@ impl DataPlane {
         let released: BTreeSet<_> = self
             .claims
             .list_leased()
-            .filter(|(ip, it)| is_withdrawn(*ip, it))
+            .filter(|(ip, claim)| is_withdrawn(*ip, claim))
             .map(|(ip, _)| ip)
             .collect();
 
@@ -72,7 +72,7 @@ impl DataPlane {
         let mut ended: BTreeMap<_, _> = self
             .claims
             .all
-            .extract_if(.., |ip, it| is_withdrawn(*ip, it))
+            .extract_if(.., |ip, claim| is_withdrawn(*ip, claim))
             .collect();
         if released.is_empty() {
             return Ok(());
@@ -87,7 +87,10 @@ impl DataPlane {
             )
         });
         let hand_overs: Vec<_> = hand_overs.collect();
-        let connections: usize = hand_overs.iter().map(|it| it.connections.len()).sum();
+        let connections: usize = hand_overs
+            .iter()
+            .map(|hand_over| hand_over.connections.len())
+            .sum();
 
         self.failpoints.stop_if_set("released");
         self.reporter
@@ -135,8 +138,8 @@ impl DataPlane {
         orders: &DesiredState,
     ) -> io::Result<BTreeMap<IpAddr, Vec<Connection>>> {
         match &self.forwarder {
-            Some(it) if !addresses.is_empty() => {
-                it.export_connections(&self.netfilter, &self.node, orders, addresses)
+            Some(forwarder) if !addresses.is_empty() => {
+                forwarder.export_connections(&self.netfilter, &self.node, orders, addresses)
             }
             _ => Ok(BTreeMap::new()),
         }
@@ -152,7 +155,7 @@ impl DataPlane {
             network
                 .links
                 .get(link)
-                .is_some_and(|it| it.master.is_some())
+                .is_some_and(|link| link.master.is_some())
         };
         network
             .outward_veths
@@ -208,7 +211,7 @@ impl DataPlane {
         let mtu = routing
             .tunnel
             .as_ref()
-            .and_then(|it| it.as_ref().ok())
+            .and_then(|tunnel| tunnel.as_ref().ok())
             .copied();
         let links = self.check_links(&routing, orders);
 
@@ -365,7 +368,7 @@ impl DataPlane {
     fn install_addresses(&mut self, plan: &Plan, taken: &[IpAddr]) -> io::Result<()> {
         let pooled = plan
             .leased_ips()
-            .map(|it| (it, plan.exits[&it].link))
+            .map(|address| (address, plan.exits[&address].link))
             .collect();
         let has_changed = self.state.time_step("addresses", || {
             self.claims
@@ -413,7 +416,10 @@ impl DataPlane {
     fn check_health(&mut self, plan: &Plan, routing: &Routing) -> io::Result<()> {
         self.gateways.choose_targets(&self.node, plan);
         let gateways = self.gateways.list_findings();
-        let tunnel_error = routing.tunnel.as_ref().and_then(|it| it.as_ref().err());
+        let tunnel_error = routing
+            .tunnel
+            .as_ref()
+            .and_then(|tunnel| tunnel.as_ref().err());
         let settings = Settings {
             sysctl: &checks::read_sysctl,
             silent_gateways: &gateways.unconfirmed,
@@ -458,10 +464,13 @@ impl DataPlane {
         }
 
         // Cilium's traffic passes no counter of ours.
-        let hosted = plan.exits.keys().map(|it| {
+        let hosted = plan.exits.keys().map(|address| {
             (
-                *it,
-                (plan.orders.assignments[it].egress.clone(), Count::default()),
+                *address,
+                (
+                    plan.orders.assignments[address].egress.clone(),
+                    Count::default(),
+                ),
             )
         });
         self.state.readings().sent = hosted.collect();

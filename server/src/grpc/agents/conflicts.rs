@@ -10,7 +10,7 @@ fn is_mac(text: &str) -> bool {
     text.len() == 17
         && text
             .split(':')
-            .all(|pair| pair.len() == 2 && pair.bytes().all(|it| it.is_ascii_hexdigit()))
+            .all(|pair| pair.len() == 2 && pair.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 /// Builds the Decline commands that follow these Detaches. `conflicts` has a MAC address for each
@@ -29,9 +29,9 @@ pub fn build_decline_actions<'a>(
     let decline = |(address, mac): (&String, &String)| {
         let address = address::parse(address).ok().filter(|_| is_mac(mac))?;
         let ends = |id| {
-            detaches
-                .iter()
-                .any(|it| matches!(it, Action::Detach(Detach { id: ended, .. }) if ended == id))
+            detaches.iter().any(
+                |action| matches!(action, Action::Detach(Detach { id: ended, .. }) if ended == id),
+            )
         };
         let (id, row) = ledger.attachments_of(address).find(|(id, _)| ends(*id))?;
         Some(Decline {
@@ -43,8 +43,8 @@ pub fn build_decline_actions<'a>(
     };
     let mut declines: Vec<Decline> = conflicts.into_iter().filter_map(decline).collect();
     // An address has many spellings.
-    declines.sort_by_key(|it| it.address);
-    declines.dedup_by_key(|it| it.address);
+    declines.sort_by_key(|decline| decline.address);
+    declines.dedup_by_key(|decline| decline.address);
     declines.into_iter().map(Action::Decline).collect()
 }
 

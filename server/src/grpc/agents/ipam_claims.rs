@@ -96,7 +96,7 @@ impl VmInterface {
         let launcher = self
             .launcher
             .as_ref()
-            .filter(|it| it.is_migration_target())?;
+            .filter(|launcher| launcher.is_migration_target())?;
         let attached = ledger.tables().attachments().iter().find(|(id, row)| {
             (&id.interface, &row.network, &row.pod.namespace)
                 == (&target.id.interface, &target.network, &target.pod.namespace)
@@ -109,7 +109,10 @@ impl VmInterface {
             .map(|(_, row)| {
                 (
                     row.pod.name.clone(),
-                    row.addresses.iter().map(|it| it.address).collect(),
+                    row.addresses
+                        .iter()
+                        .map(|attached| attached.address)
+                        .collect(),
                 )
             })
             .or_else(|| {
@@ -124,9 +127,9 @@ impl VmInterface {
         let launcher = self
             .launcher
             .as_ref()
-            .filter(|it| is_guest_interface && it.is_migration_target());
-        let source = launcher.and_then(|it| {
-            pods.find_migration_source(&target.pod.namespace, it, &target.id.interface)
+            .filter(|launcher| is_guest_interface && launcher.is_migration_target());
+        let source = launcher.and_then(|launcher| {
+            pods.find_migration_source(&target.pod.namespace, launcher, &target.id.interface)
         });
         let Some((pod, addresses)) = source else {
             return Ok(());

@@ -50,7 +50,7 @@ pub fn sanitize_problems(request: &v1::HeartbeatRequest) -> Vec<String> {
 
 pub fn sanitize_problem(text: &str) -> String {
     text.chars()
-        .filter(|it| !it.is_control())
+        .filter(|character| !character.is_control())
         .take(PROBLEM_CHARS_MAX)
         .collect()
 }

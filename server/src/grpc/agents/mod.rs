@@ -296,8 +296,9 @@ impl AgentService {
             machine,
             boot,
         } = &call.agent;
-        let recorded = self.node.read(|it| {
-            it.tables()
+        let recorded = self.node.read(|ledger| {
+            ledger
+                .tables()
                 .agents()
                 .get(node)
                 .map(|row| (row.machine == *machine, row.boot == *boot))
@@ -403,11 +404,11 @@ impl AgentService {
             resolved.check_network(&attach.id.interface)?;
         }
         let preferences = self.node.read(|ledger| resolved.list_preferences(ledger));
-        let wish = resolved.request;
+        let request = resolved.request;
 
-        attach.pod.uid = wish.uid;
-        attach.namespace_labels = wish.namespace_labels;
-        let is_annotated = attach.pools.is_empty() || attach.pools == wish.pools;
+        attach.pod.uid = request.uid;
+        attach.namespace_labels = request.namespace_labels;
+        let is_annotated = attach.pools.is_empty() || attach.pools == request.pools;
         if attach.addresses.is_empty() {
             // The annotation may be meant for another network of the Pod.
             let is_of_network = |address: &IpAddr| {
@@ -417,14 +418,14 @@ impl AgentService {
                         .is_some_and(|pool| attach.pools.contains(&pool.name))
                 })
             };
-            attach.addresses = wish
+            attach.addresses = request
                 .addresses
                 .into_iter()
-                .filter(|it| is_annotated || is_of_network(it))
+                .filter(|address| is_annotated || is_of_network(address))
                 .collect();
         }
         if is_annotated {
-            attach.pools = wish.pools;
+            attach.pools = request.pools;
         }
         if attach.pools.is_empty() && self.previous_sandbox_pod_uid(attach).is_none() {
             let network = &attach.network;
@@ -435,18 +436,18 @@ impl AgentService {
             return Err(refused(&why).into());
         }
 
-        let claim = wish
+        let claim = request
             .claims
             .into_iter()
-            .find(|it| it.interface == attach.id.interface)
-            .map(|it| it.claim);
+            .find(|claimed| claimed.interface == attach.id.interface)
+            .map(|claimed| claimed.claim);
         let vm = VmInterface {
             claim,
-            launcher: wish.launcher,
+            launcher: request.launcher,
             in_use,
         };
         Ok(PodFacts {
-            reservations: wish.reservations,
+            reservations: request.reservations,
             vm,
             identity: resolved.identity,
             preferences,
@@ -568,7 +569,7 @@ impl AgentService {
                     Some(rejection) => {
                         return Err(self
                             .node
-                            .read(|it| conflicts::explain_rejection(it, &rejection))
+                            .read(|ledger| conflicts::explain_rejection(ledger, &rejection))
                             .map_or_else(|| rejection_status(&rejection), |advice| refused(&advice))
                             .into());
                     }
@@ -647,7 +648,7 @@ impl Agent for AgentService {
             Ok(is_migration_target) => {
                 let row = self
                     .node
-                    .read(|it| it.tables().attachments().get(&id).cloned());
+                    .read(|ledger| ledger.tables().attachments().get(&id).cloned());
                 let row = row.ok_or_else(|| rejection_status(&Rejection::Detached { id }))?;
                 response.is_migration_target = is_migration_target;
                 response.addresses = messages::encode_addresses(&row);
@@ -729,7 +730,7 @@ impl Agent for AgentService {
         let all = self
             .kubernetes
             .iter()
-            .flat_map(|it| it.pods.node_problems.list(Instant::now()));
+            .flat_map(|kubernetes| kubernetes.pods.node_problems.list(Instant::now()));
         let nodes = all.map(|(name, problems)| v1::list_problems_response::Node {
             name: name.to_string(),
             problems,
