@@ -11,7 +11,7 @@ use crate::outcome::{Outcome, Rejection};
 /// The longest text that an agent may send, in bytes.
 pub(super) const TEXT_MAX: usize = 512;
 
-/// R21.6
+/// Rejects the first text that is empty or too long: R21.6.
 pub(super) fn check_field_lengths(texts: &[(&str, &Name)]) -> Result<(), Rejection> {
     match texts
         .iter()
@@ -23,7 +23,8 @@ pub(super) fn check_field_lengths(texts: &[(&str, &Name)]) -> Result<(), Rejecti
 }
 
 impl Ledger {
-    /// R21.2, R21.3
+    /// Registers a Node's agent, unless the Node is out of service or has another machine's
+    /// attachments: R21.2, R21.3.
     pub(super) fn put_agent(&mut self, put: &PutAgent) -> Result<Outcome, Rejection> {
         let PutAgent {
             node,
@@ -67,7 +68,7 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// R21.5, R21.24
+    /// Removes an agent, unless its Node exists and still has attachments: R21.5, R21.24.
     pub(super) fn delete_agent(&mut self, delete: &DeleteAgent) -> Result<Outcome, Rejection> {
         self.require_agent(&delete.node, &delete.boot)?;
         let tables = self.tables();
@@ -79,8 +80,8 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// R21.5. The Node's attachments end by their deadline, so that no command has to end
-    /// thousands.
+    /// Removes a Node's agent: R21.5. The Node's attachments end by their deadline, so that no
+    /// command has to end thousands.
     pub(super) fn remove_agent(&mut self, node: &Name) {
         if self.remove::<AgentRow>(node).is_some() {
             self.emit(Event::AgentRemoved { node: node.clone() });
@@ -88,7 +89,7 @@ impl Ledger {
         }
     }
 
-    /// R21.4
+    /// The Node's agent, if it has this boot ID. A command from another boot is stale: R21.4.
     pub(super) fn require_agent(&self, node: &Name, boot: &Name) -> Result<&AgentRow, Rejection> {
         check_field_lengths(&[("boot", boot)])?;
         let row = self

@@ -21,12 +21,12 @@ use crate::{Family, Name};
 /// The maximum number of addresses per Pod: R21.23.
 const PER_POD_MAX: usize = 32;
 
-/// R21.6
+/// Limits the names that an agent chooses, because the ledger stores them: R21.6.
 fn check_attachment_id(id: &AttachmentId) -> Result<(), Rejection> {
     check_field_lengths(&[("container", &id.container), ("interface", &id.interface)])
 }
 
-/// R21.6
+/// Limits the texts and the lists of an `Attach`: R21.6.
 fn check_attach(attach: &Attach) -> Result<(), Rejection> {
     check_attachment_id(&attach.id)?;
     let PodRef {
@@ -67,7 +67,7 @@ fn addresses_for_interface(grants: &[(IpAddr, GrantRow)], interface: Option<&Nam
 }
 
 impl Ledger {
-    /// R21.7 to R21.16
+    /// Records an attachment with addresses that no other Pod uses: R21.7 to R21.16.
     pub(super) fn attach(
         &mut self,
         source: &Source,
@@ -78,7 +78,8 @@ impl Ledger {
         })
     }
 
-    /// R21.11 to R21.15. `identity` is the name of the Pod's identity, if it has one.
+    /// Chooses an attachment's addresses, and rejects any that is in use: R21.11 to R21.15.
+    /// `identity` is the name of the Pod's identity, if it has one.
     pub(super) fn allocate_exclusively(
         &mut self,
         source: &Source,
@@ -115,7 +116,8 @@ impl Ledger {
         self.check_not_reported_by_other(attach, address)
     }
 
-    /// R21.7 to R21.10, R21.16. `choose_addresses` is for an attachment without a predecessor.
+    /// Validates and stores an attachment: R21.7 to R21.10, R21.16.
+    /// `choose_addresses` is for an attachment without a predecessor.
     pub(super) fn record_attachment(
         &mut self,
         attach: &Attach,
@@ -292,7 +294,7 @@ impl Ledger {
             .collect()
     }
 
-    /// R21.11
+    /// Finds the IPPools of an attachment, which must name at least one: R21.11.
     pub(super) fn resolve_attachment_pools(
         &self,
         attach: &Attach,
@@ -444,7 +446,7 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// R21.18
+    /// Ends only one of a Node's attachments, so that an entry's work stays bounded: R21.18.
     pub(super) fn end_first_attachment(&mut self, node: &Name) {
         let first = self
             .tables()
@@ -456,7 +458,8 @@ impl Ledger {
         }
     }
 
-    /// R21.17, R21.19, R21.20
+    /// Removes an attachment, and stops retaining the addresses that only it has kept: R21.17,
+    /// R21.19, R21.20.
     fn end_attachment(&mut self, id: &AttachmentId) {
         let Some(AttachmentRow { pod, addresses, .. }) = self.remove::<AttachmentRow>(id) else {
             return;

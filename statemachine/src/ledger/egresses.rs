@@ -24,7 +24,7 @@ use crate::waiting::Waiting;
 /// The maximum number of IPs of one Egress.
 const MAX_ITEMS: usize = 16;
 
-/// R10.1
+/// Rejects a malformed or oversized Egress: R10.1.
 fn check_egress(put: &PutEgress) -> Result<(), Rejection> {
     let items = &put.items;
     if items.is_empty() || items.len() > MAX_ITEMS {
@@ -169,7 +169,8 @@ fn initial_item_row(item: &EgressItemRow, kept: bool) -> EgressItemRow {
 }
 
 impl Ledger {
-    /// R10.12, R11.44
+    /// Creates or updates an Egress, and records whether its IPs go to different zones: R10.12,
+    /// R11.44.
     pub(super) fn put_egress(
         &mut self,
         source: &Source,
@@ -345,7 +346,7 @@ impl Ledger {
         unmet
     }
 
-    /// R10.20
+    /// Orders Egresses by age. Without a creation time, the entry's time counts: R10.20.
     fn creation_key(&self, put: &PutEgress, stamp: Stamp) -> CreationKey {
         if let Some(seconds) = put.created {
             CreationKey {
@@ -645,7 +646,7 @@ impl Ledger {
         }
     }
 
-    /// R10.18
+    /// Deletes the Egress with this UID, and releases its IPs: R10.18.
     pub(super) fn delete_egress(
         &mut self,
         source: &Source,

@@ -14,7 +14,7 @@ use crate::session::{ExclusionRow, PutExclusions};
 /// The longest name of a Kubernetes object, in bytes.
 const POOL_NAME_MAX: usize = 253;
 
-/// R23.7
+/// Limits the size of the command, and so the work of its entry: R23.7.
 fn check_bounds(put: &PutExclusions) -> Result<(), Rejection> {
     check_at_most("nodes", put.nodes.len(), PutExclusions::MAX, "Nodes")?;
     for (node, pools) in &put.nodes {
@@ -37,7 +37,7 @@ impl Ledger {
             .map(|(node, row)| (node, &row.pools))
     }
 
-    /// R23.6
+    /// Replaces the exclusions of each listed Node. If one is listed twice, the last counts: R23.6.
     pub(super) fn put_exclusions(&mut self, put: &PutExclusions) -> Result<Outcome, Rejection> {
         check_bounds(put)?;
         for (node, pools) in put.nodes.iter().cloned().collect::<BTreeMap<_, _>>() {

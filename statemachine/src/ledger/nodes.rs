@@ -21,7 +21,7 @@ use crate::{Millis, Name, rules};
 /// The maximum number of moves in one `Rebalance`.
 const MAX_MOVES: u32 = 256;
 
-/// R11.39
+/// Limits a Node's name to the length that Kubernetes allows: R11.39.
 pub(super) fn check_node_name(field: &str, name: &str) -> Result<(), Rejection> {
     if name.is_empty() || name.len() > 253 {
         return Err(malformed(field, name, "1 to 253 bytes"));
@@ -60,7 +60,8 @@ struct EntryCauses {
 }
 
 impl Ledger {
-    /// R11.3, R11.39, R11.41
+    /// Creates or updates a Node. One that is recreated or out of service loses its agent: R11.3,
+    /// R11.39, R11.41.
     pub(super) fn put_node(
         &mut self,
         source: &Source,
@@ -90,7 +91,8 @@ impl Ledger {
         Ok(outcome)
     }
 
-    /// R11.40, R21.24
+    /// Deletes the Node with this UID. Its agent may stay, because its Pods may still run: R11.40,
+    /// R21.24.
     pub(super) fn delete_node(
         &mut self,
         source: &Source,
@@ -118,7 +120,8 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// R12.6 to R12.9
+    /// Moves the egress IPs off a Node. Without `force`, fails if one would get no Node: R12.6 to
+    /// R12.9.
     pub(super) fn drain(&mut self, drain: &Drain) -> Result<Outcome, Rejection> {
         let Some(row) = self.tables().nodes().get(&drain.node).cloned() else {
             return Err(unknown("Node", &drain.node));
@@ -243,7 +246,7 @@ impl Ledger {
         }
     }
 
-    /// R11.34
+    /// Rejects a manual placement, which the next recomputation would undo: R11.34.
     fn refuse_under_consistent_hash(&self, what: &str) -> Result<(), Rejection> {
         match self.policy() {
             Policy::ConsistentHash => Err(Rejection::Policy {
@@ -254,7 +257,7 @@ impl Ledger {
         }
     }
 
-    /// R12.1 to R12.3
+    /// Moves an egress IP to an eligible Node, and pins it there: R12.1 to R12.3.
     pub(super) fn pin(&mut self, pin: &Pin) -> Result<Outcome, Rejection> {
         self.refuse_under_consistent_hash("Pin")?;
         let address = self.resolve_egress_ip(&pin.egress, pin.address)?;
@@ -302,7 +305,7 @@ impl Ledger {
         }
     }
 
-    /// R12.5
+    /// Ends the pin of an egress IP, and leaves the IP on its Node: R12.5.
     pub(super) fn unpin(&mut self, unpin: &Unpin) -> Result<Outcome, Rejection> {
         let address = self.resolve_egress_ip(&unpin.egress, unpin.address)?;
         self.set_pinned(address, false);
@@ -327,7 +330,8 @@ impl Ledger {
         self.put(address, row);
     }
 
-    /// R12.10, R12.13, R12.14, R12.19
+    /// Moves up to `max_moves` egress IPs, first to separate zones and then to even the load:
+    /// R12.10, R12.13, R12.14, R12.19.
     pub(super) fn rebalance(&mut self, rebalance: &Rebalance) -> Result<Outcome, Rejection> {
         if !(1..=MAX_MOVES).contains(&rebalance.max_moves) {
             let allowed = format!("1 to {MAX_MOVES}");

@@ -11,7 +11,7 @@ use crate::change::Event;
 use crate::outcome::{Outcome, Rejection};
 use crate::session::{Liveness, PutSessions, Session, SessionState};
 
-/// R22.6
+/// Limits the size of the command, and so the work of its entry: R22.6.
 fn check_bounds(put: &PutSessions) -> Result<(), Rejection> {
     check_at_most("sessions", put.sessions.len(), PutSessions::MAX, "sessions")?;
     for (node, session) in &put.sessions {
@@ -41,7 +41,7 @@ impl Ledger {
         self.tables().sessions().get(node)
     }
 
-    /// R22.4, R22.5
+    /// Sets what makes a Node live, and replaces the session of each listed Node: R22.4, R22.5.
     pub(super) fn put_sessions(&mut self, put: &PutSessions) -> Result<Outcome, Rejection> {
         check_bounds(put)?;
         self.set_liveness(put.liveness);
