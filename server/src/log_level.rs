@@ -33,6 +33,10 @@ const LIBRARIES: [&str; 9] = [
     "tower",
 ];
 
+/// What `debug` stands for. The libraries' debug lines would bury ours, and openraft is off as it
+/// is by default. A module's name matches as a prefix, so this covers all of our crates.
+const DEBUG_DIRECTIVES: &str = "info,openraft=off,holdfast=debug";
+
 /// Reads a level such as `info`, or directives such as `info,holdfast_raft=debug`.
 pub fn parse_filter(text: &str) -> Result<EnvFilter, Error> {
     let refused = |what: &str| {
@@ -51,9 +55,27 @@ pub fn parse_filter(text: &str) -> Result<EnvFilter, Error> {
         Some(wrong) => Err(refused(wrong)),
         None if directives.is_empty() => Err(refused(text)),
         None => EnvFilter::builder()
-            .parse(directives.join(","))
+            .parse(expand_debug(&directives))
             .map_err(|_| refused(text)),
     }
+}
+
+/// Joins the directives, and limits the level `debug` to Holdfast's own modules.
+fn expand_debug(directives: &[&str]) -> String {
+    let parse_level = |directive: &str| directive.parse::<LevelFilter>().ok();
+    let level = directives.iter().copied().rev().find_map(parse_level);
+    if level != Some(LevelFilter::DEBUG) {
+        return directives.join(",");
+    }
+
+    // The last directive for a module counts, so the user's own come after ours.
+    let mut expanded = vec![DEBUG_DIRECTIVES];
+    for &directive in directives {
+        if parse_level(directive).is_none() {
+            expanded.push(directive);
+        }
+    }
+    expanded.join(",")
 }
 
 fn is_directive(directive: &str) -> bool {
@@ -77,4 +99,22 @@ fn is_directive(directive: &str) -> bool {
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || "_:".contains(c));
     is_known && is_path && level.is_none_or(is_level)
+}
+
+#[test]
+fn debug_covers_only_the_libraries_that_are_named() {
+    let parse = |text: &str| parse_filter(text).expect("it is valid").to_string();
+
+    for (text, meaning) in [
+        ("debug", "info,openraft=off,holdfast=debug"),
+        (
+            "DEBUG,h2=debug",
+            "info,openraft=off,holdfast=debug,h2=debug",
+        ),
+        ("openraft=debug,debug", "info,openraft=debug,holdfast=debug"),
+        ("debug,warn", "warn"),
+    ] {
+        assert_eq!(parse(text), parse(meaning), "{text}");
+    }
+    assert_eq!(parse("trace"), "trace");
 }
