@@ -10,7 +10,7 @@ use holdfast_listener::{Limits, Listener, Socket};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{sleep, timeout};
-use tracing::{info, warn};
+use tracing::{Instrument, debug, debug_span, info, warn};
 
 use crate::controller::{Attached, Controller, ControllerError, RESPONSE_TIMEOUT};
 use crate::health::Health;
@@ -29,8 +29,25 @@ pub struct AddServer {
     pub wait: Duration,
 }
 
-/// The source of the response, and the allocated addresses.
-type Answer = (&'static str, Attached);
+/// Where the addresses of an ADD come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AnswerSource {
+    Controller,
+    /// The record of an earlier sandbox of the Pod.
+    Journal,
+}
+
+impl AnswerSource {
+    /// The value in logs and metrics.
+    fn label(self) -> &'static str {
+        match self {
+            AnswerSource::Controller => "group",
+            AnswerSource::Journal => "journal",
+        }
+    }
+}
+
+type Answer = (AnswerSource, Attached);
 
 fn to_cni_error(error: io::Error) -> Error {
     Code::Io.because(error)
@@ -63,31 +80,57 @@ impl AddServer {
         {
             return Ok(());
         }
+
         let add: Add = serde_json::from_str(&line)?;
         // Only the directory's owner can connect, so a valid request is enough to authenticate.
         if !plugin.ticket().authenticate(|| Ipam::TYPE.to_owned()) {
             return Ok(());
         }
+
+        let span = debug_span!("cni_add", pod = %add.pod, attachment = %add.id);
+        self.answer_plugin(plugin, &add, began)
+            .instrument(span)
+            .await
+    }
+
+    async fn answer_plugin(
+        &self,
+        mut plugin: Socket<UnixStream>,
+        add: &Add,
+        began: Instant,
+    ) -> io::Result<()> {
+        debug!(
+            network = %add.network,
+            pools = ?add.pools,
+            requested = ?add.requested,
+            "received a CNI ADD"
+        );
         let answer = tokio::select! {
             // A plugin that has exited may have been followed by a DEL, which its ADD must not
             // undo.
             biased;
             _ = plugin.read_u8() => {
+                debug!("the plugin has exited; abandoning the ADD");
                 self.health.record_add("abandoned", began.elapsed());
                 return Ok(());
             }
-            answer = self.handle_add(&add) => answer,
+            answer = self.handle_add(add) => answer,
         };
+
         self.health.record_add(
-            answer.as_ref().map_or("failed", |(by, _)| by),
+            answer
+                .as_ref()
+                .map_or("failed", |(source, _)| source.label()),
             began.elapsed(),
         );
         match &answer {
-            Ok((by, Attached { addresses, .. })) => {
+            Ok((source, Attached { addresses, .. })) => {
+                let by = source.label();
                 info!(pod = %add.pod, attachment = %add.id, ?addresses, by, "attached");
             }
             Err(why) => warn!(pod = %add.pod, attachment = %add.id, %why, "CNI ADD failed"),
         }
+
         plugin
             .write_all(&serde_json::to_vec(
                 &answer.map(|(_, attached)| attached.addresses),
@@ -104,20 +147,14 @@ impl AddServer {
         let asking = async {
             // Hot-plug: the spool cannot distinguish two attachments of one interface, so the
             // earlier one must end first.
-            while self
-                .journal
-                .directory
-                .has_ended(&add.id)
-                .map_err(to_cni_error)?
-            {
-                sleep(SPOOL_POLL_INTERVAL).await;
-            }
+            self.wait_for_del_report(add).await.map_err(to_cni_error)?;
+
             let adding = self.journal.begin_add(add);
             last = ControllerError::Unreachable("no replica responded in time".to_owned());
             loop {
                 self.reject_if_deleted(add)?;
                 match self.try_attach(&adding).await.map_err(to_cni_error)? {
-                    Ok((by, attached)) => {
+                    Ok((source, attached)) => {
                         // Not even the first packet of a selected Pod may leave under another
                         // source.
                         if let Some(gateway) = &self.health.gateway {
@@ -132,20 +169,28 @@ impl AddServer {
                                 .iter()
                                 .map(|ip| ip.address.addr())
                                 .collect();
+                            let is_reused = source == AnswerSource::Journal;
+
+                            debug!(?addresses, "waiting for the Pod's Egress rules");
                             gateway
-                                .wait_for_pod(&attached.pod_uid, &addresses, by == "journal")
+                                .wait_for_pod(&attached.pod_uid, &addresses, is_reused)
                                 .await;
                         }
-                        return self.reject_if_deleted(add).map(|()| (by, attached));
+                        return self.reject_if_deleted(add).map(|()| (source, attached));
                     }
+                    // A refusal is definite, so the Pod's Events should show it at once.
                     Err(ControllerError::Refused(why)) => {
                         return Err(Code::TryAgainLater.because(why));
                     }
-                    Err(error) => last = error,
+                    Err(error) => {
+                        debug!(why = %error, "no IP yet; retrying");
+                        last = error;
+                    }
                 }
                 sleep(RETRY_DELAY).await;
             }
         };
+
         let answer = timeout(self.wait, asking).await;
         answer.unwrap_or_else(|_| {
             let refusal = self
@@ -154,6 +199,19 @@ impl AddServer {
                 .unwrap_or_default();
             Err(Code::TryAgainLater.because(format!("{last}{refusal}")))
         })
+    }
+
+    async fn wait_for_del_report(&self, add: &Add) -> io::Result<()> {
+        let directory = &self.journal.directory;
+        if !directory.has_ended(&add.id)? {
+            return Ok(());
+        }
+
+        debug!("waiting until the interface's earlier DEL is reported");
+        while directory.has_ended(&add.id)? {
+            sleep(SPOOL_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Waits until the address conflict of this interface's previous sandbox is reported. Before
@@ -165,6 +223,7 @@ impl AddServer {
         };
         let reported = async {
             while directory.read_conflicts().iter().any(is_due) {
+                debug!("waiting until the previous sandbox's IP conflict is reported");
                 sleep(RETRY_DELAY).await;
             }
         };
@@ -181,17 +240,25 @@ impl AddServer {
         &self,
         adding: &PendingAdd<'_>,
     ) -> io::Result<Result<Answer, ControllerError>> {
+        debug!("asking the controller");
         let request = adding.build_request();
         let mut asking = pin!(self.controller.attach(&request, false));
         let in_time = timeout(RESPONSE_TIMEOUT.min(self.wait / 2), &mut asking)
             .await
             .ok();
-        if matches!(in_time, None | Some(Err(ControllerError::Unreachable(_))))
-            && self.read_refusal().is_none()
-            && let Some(attached) = adding.reuse_addresses()?
-        {
-            return Ok(Ok(("journal", attached)));
+
+        if matches!(in_time, None | Some(Err(ControllerError::Unreachable(_)))) {
+            // The ledger may have given the IPs of a refused agent to other Pods.
+            if let Some(why) = self.read_refusal() {
+                debug!(why, "not using the journal: this agent is refused");
+            } else if let Some(attached) = adding.reuse_addresses()? {
+                debug!("no response; reusing the IPs of the Pod's earlier sandbox");
+                return Ok(Ok((AnswerSource::Journal, attached)));
+            } else {
+                debug!("no response, and the journal has no IPs that the Pod may reuse");
+            }
         }
+
         let answer = if let Some(answer) = in_time {
             answer
         } else {
@@ -199,8 +266,9 @@ impl AddServer {
         };
         if let Ok(attached) = &answer {
             adding.record_response(attached)?;
+            debug!("wrote the controller's response to the journal");
         }
-        Ok(answer.map(|attached| ("group", attached)))
+        Ok(answer.map(|attached| (AnswerSource::Controller, attached)))
     }
 
     /// The reason why the controller refuses this agent, if it does. The ledger may then have ended
@@ -209,6 +277,7 @@ impl AddServer {
         std::fs::read_to_string(self.journal.directory.refusal()).ok()
     }
 
+    /// A DEL releases the IPs, so an ADD that it has overtaken must not return them.
     fn reject_if_deleted(&self, add: &Add) -> Result<(), Error> {
         if self
             .journal

@@ -27,7 +27,7 @@ use holdfast_statemachine::{
 };
 use tokio::time::timeout_at;
 use tonic::{Request, Response, Status};
-use tracing::info;
+use tracing::{Instrument, Span, debug, debug_span, info};
 
 use super::calling_agents::CallingAgents;
 use super::deadline::request_deadline;
@@ -116,6 +116,16 @@ enum AttachError {
     Failed(Status),
 }
 
+impl AttachError {
+    fn reason(&self) -> &str {
+        match self {
+            AttachError::NotYet(why) => why,
+            AttachError::Detached => "the attachment has ended",
+            AttachError::Failed(status) => status.message(),
+        }
+    }
+}
+
 impl From<Status> for AttachError {
     fn from(status: Status) -> AttachError {
         AttachError::Failed(status)
@@ -130,6 +140,16 @@ impl From<Unserved> for AttachError {
             Unserved::Refused(why) => refused(&why).into(),
         }
     }
+}
+
+/// The span has the name and the fields of the agent's, so that one search finds both sides.
+fn build_add_span(attach: &Attach) -> Span {
+    debug_span!(
+        "cni_add",
+        pod = %format_args!("{}/{}", attach.pod.namespace, attach.pod.name),
+        attachment = %format_args!("{}:{}", attach.id.container, attach.id.interface),
+        node = %attach.id.node
+    )
 }
 
 fn rejection_status(rejection: &Rejection) -> Status {
@@ -385,7 +405,9 @@ impl AgentService {
         attach: &mut Attach,
         in_use: bool,
     ) -> Result<PodFacts, AttachError> {
+        // A sandbox that the journal has served must be recorded even if its Pod is deleted by now.
         if in_use && let Some(uid) = self.previous_sandbox_pod_uid(attach) {
+            debug!(%uid, "the running sandbox continues an earlier one");
             attach.pod.uid = uid;
             // If the earlier sandbox ends first, nothing may be allocated to this Pod, which was
             // not checked.
@@ -400,6 +422,8 @@ impl AgentService {
         .await;
         let resolved =
             resolved.map_err(|_| unavailable("the Kubernetes API is not responding", None))??;
+
+        // A running sandbox has its IPs already, so waiting for its network would change nothing.
         if !in_use {
             resolved.check_network(&attach.id.interface)?;
         }
@@ -427,6 +451,8 @@ impl AgentService {
         if is_annotated {
             attach.pools = request.pools;
         }
+
+        // A recreated sandbox needs no pool, because it keeps the IPs of its predecessor.
         if attach.pools.is_empty() && self.previous_sandbox_pod_uid(attach).is_none() {
             let network = &attach.network;
             let key = annotations::POOLS;
@@ -480,7 +506,18 @@ impl AgentService {
     ) -> Result<bool, AttachError> {
         let until = call.deadline.min(Instant::now() + ATTACH_WAIT);
         let facts = self.fill_attach_from_pod(call, &mut attach, in_use).await?;
+        debug!(
+            uid = %attach.pod.uid,
+            pools = ?attach.pools,
+            requested = ?attach.addresses,
+            reservations = ?facts.reservations,
+            in_use,
+            "resolved the Pod's request"
+        );
+
+        // The ADD of a restored Pod may overtake the reconcile that sets its recorded IPs aside.
         if !facts.preferences.is_empty() && !in_use {
+            debug!("setting the Pod's recorded IPs aside");
             let action = Action::SetAsideFor(SetAsideReason::Record, facts.preferences.clone());
             let version = self.node.read(|ledger| ledger.tables().clock().rules);
             self.propose_actions(call, [rules::fitted(action, version)])
@@ -491,6 +528,8 @@ impl AgentService {
         let mut revision = self.node.subscribe();
         loop {
             revision.mark_unchanged();
+
+            // An unbound Pod would get an IP of its own instead of its ordinal's.
             let is_unbound =
                 |id: &StatefulSetId| !self.node.read(|ledger| ledger.is_bound_in(id, &pod.uid));
             let unattached = if facts.reservations.iter().any(is_unbound) {
@@ -506,7 +545,10 @@ impl AgentService {
                 let is_claimed = matches!(command.action, Action::AttachClaim(_));
                 // Keep commands that would be rejected out of the log.
                 let refusal = match self.node.preview(&command) {
-                    Ok(_) => self.propose(call, vec![command]).await?,
+                    Ok(_) => {
+                        debug!(action = command.action.name(), "proposing");
+                        self.propose(call, vec![command]).await?
+                    }
                     Err(rejection) => Some(rejection),
                 };
                 match refusal {
@@ -575,6 +617,8 @@ impl AgentService {
                     }
                 }
             };
+
+            debug!(why = unattached.reason(), "waiting for the ledger");
             if Instant::now() >= until
                 || !matches!(
                     timeout_at(until.into(), revision.changed()).await,
@@ -636,9 +680,17 @@ impl Agent for AgentService {
         let call = self.authorize_call(&request, request.get_ref().agent.as_ref())?;
         let attach =
             messages::parse_attach_request(&call.agent, request.get_ref()).map_err(invalid)?;
+        let span = build_add_span(&attach);
+
         let id = attach.id.clone();
         let running = request.get_ref().in_use.then(|| attach.clone());
-        let attached = self.propose_attach(&call, attach, running.is_some()).await;
+        let attached = self
+            .propose_attach(&call, attach, running.is_some())
+            .instrument(span.clone())
+            .await;
+        if let Err(error) = &attached {
+            span.in_scope(|| debug!(why = error.reason(), "returning no IPs"));
+        }
         if let Some(running) = running {
             self.withhold_unattached(&call, &running).await?;
         }
@@ -650,6 +702,8 @@ impl Agent for AgentService {
                     .node
                     .read(|ledger| ledger.tables().attachments().get(&id).cloned());
                 let row = row.ok_or_else(|| rejection_status(&Rejection::Detached { id }))?;
+                span.in_scope(|| debug!(addresses = ?row.addresses, "returning the IPs"));
+
                 response.is_migration_target = is_migration_target;
                 response.addresses = messages::encode_addresses(&row);
                 response.pod_uid = runtime_uid(&row.pod.uid).into();
