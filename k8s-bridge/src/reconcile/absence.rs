@@ -25,10 +25,11 @@ use holdfast_statemachine::command::{Gone, ObjectId, StatefulSetId, Sweep};
 use holdfast_statemachine::{Action, Held, Name, Revision, Source};
 use kube::{Api, ResourceExt};
 use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::{Instrument, debug, info, warn};
 
 use super::addresses_at_risk::{AddressesAtRisk, may_have_unobserved_pods};
 use super::reconciler::Reconciler;
+use super::span::build_span;
 use super::unobserved_pods::BY_NAME_MAX;
 use crate::ledger::Unproposed;
 use crate::ledger::term_ledger::Deposed;
@@ -104,7 +105,10 @@ impl Reconciler {
             .iter()
             .flat_map(|key| self.list_object_ids(key))
             .collect();
-        let asked = stream::iter(objects).map(|object| self.confirm_deletion(object, &listed));
+        let asked = stream::iter(objects).map(|object| {
+            let span = build_span(&Key::of(&object));
+            self.confirm_deletion(object, &listed).instrument(span)
+        });
         let mut gone = asked
             .buffer_unordered(CONCURRENT_REQUESTS_MAX)
             .filter_map(std::future::ready)
@@ -153,7 +157,7 @@ impl Reconciler {
             .ledger
             .read(|ledger| (ledger.recorded(&object), ledger.tables().clock().revision));
         let Some((_, uid)) = recorded.filter(|(source, _)| *source == Source::Kubernetes) else {
-            // Nothing is held for the object, whether it is gone or not.
+            debug!("nothing to do: the ledger holds nothing for the object");
             self.objects.cache.forget_removed_pod(&key, None);
             if self.objects.cache.get(&key).is_none() {
                 self.forget_object(&key);
@@ -180,6 +184,7 @@ impl Reconciler {
         {
             // Its watch will report it. A StatefulSet with another UID inherits the reservation of
             // the previous one.
+            debug!("the object still exists; waiting for its watch");
             self.queues.reconcile.retry(key);
             return None;
         }
@@ -188,6 +193,7 @@ impl Reconciler {
         if found.is_none() && static_pod::hash(&uid).is_some() {
             let left = MIRROR_POD_GRACE.saturating_sub(self.objects.cache.mark_missing(&key));
             if !left.is_zero() {
+                debug!(?left, "waiting for the kubelet to recreate the mirror Pod");
                 self.queues.reconcile.add_after(key, left);
                 return None;
             }
@@ -208,6 +214,7 @@ impl Reconciler {
             .await
             .is_ok_and(|unrecorded| unrecorded.is_empty())
         {
+            debug!("the lost Pod is not recorded yet; retrying");
             self.queues.reconcile.retry(key);
             return None;
         }
@@ -228,11 +235,12 @@ impl Reconciler {
 
         let recorded = self.ledger.read(|ledger| ledger.recorded(&object));
         if recorded.is_some_and(|(_, recorded)| recorded != uid) {
-            // The Pod that took the place of this one was bound meanwhile.
+            debug!("a successor was bound meanwhile; reconciling again");
             self.queues.reconcile.add(key);
             return None;
         }
 
+        debug!(%uid, "the deletion is confirmed");
         Some(Gone {
             object,
             uid,

@@ -111,6 +111,7 @@ impl Reconciler {
         });
         // A ledger whose disks are nearly full still accepts an entry that only deletes.
         for entry in deletions.chunks(ENTRY_MAX).chain(puts.chunks(ENTRY_MAX)) {
+            tracing::debug!(actions = ?entry, "proposing the Egresses of Cilium's policies");
             match self.ledger.propose(entry.to_vec()).await {
                 Ok(outcomes) => {
                     outcomes

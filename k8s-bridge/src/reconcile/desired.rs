@@ -13,8 +13,10 @@ use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::command::{Grant, LosePod, ObjectId, Owner, PodOwner};
 use holdfast_statemachine::{Action, Name, Rejection, Source, rules};
 use jiff::Timestamp;
+use tracing::debug;
 
 use super::reconciler::Reconciler;
+use super::span::build_span;
 
 /// The ledger actions for one object.
 pub struct Desired {
@@ -72,17 +74,25 @@ impl Reconciler {
             if at % YIELD_EVERY == YIELD_EVERY - 1 {
                 tokio::task::yield_now().await;
             }
+
+            let _span = build_span(&key).entered();
             let count_before = desired.len();
             let looked_at = key.clone();
             match self.objects.cache.get(&key) {
-                Some(live) if self.is_cache_stale(&key, &live) => unproven.push(key),
+                Some(live) if self.is_cache_stale(&key, &live) => {
+                    debug!(uid = %live.uid, "the ledger may know a newer Pod than the cache");
+                    unproven.push(key);
+                }
                 Some(live) => {
+                    debug!(uid = %live.uid, version = %live.resource_version, "reconciling");
+
                     // Another Pod has taken the name of the one that the ledger knows.
                     lost.extend(self.find_lost_pod(&key, |recorded| *recorded != live.uid));
                     desired.extend(self.compute_desired_for(key, &live));
                 }
                 None => match (key.object(), self.objects.cache.deleted_uid(&key)) {
                     (Some(_), Some(uid)) => {
+                        debug!(%uid, "the watch has reported the deletion");
                         let objects = self.list_object_ids(&key);
                         lost.extend(self.find_lost_pod(&key, |recorded| *recorded == uid));
                         self.forget_object(&key);
@@ -100,11 +110,17 @@ impl Reconciler {
                             .map(|object| build_deletion(object, uid.clone()));
                         desired.extend(Desired::from_actions(key, None, deletions, Vec::new()));
                     }
-                    (Some(_), None) => unproven.push(key),
+                    // Absence from the cache does not prove a deletion.
+                    (Some(_), None) => {
+                        debug!("not in the cache; queueing a deletion check");
+                        unproven.push(key);
+                    }
                     (None, _) => self.forget_object(&key),
                 },
             }
+
             if desired.len() == count_before {
+                debug!("nothing to propose");
                 self.pod_checks.discard_result(&looked_at);
             }
         }
@@ -235,6 +251,8 @@ impl Reconciler {
                 !(matches!(object, ObjectId::Reservation(_)) && self.ledger.returns_addresses())
             })
             .filter(|uid| *uid != live.uid && !self.has_grants_outside_reservations(&key, uid))?;
+
+        debug!(uid = %gone, "the ledger still has a previous object of this name");
         Desired::from_actions(key, None, [build_deletion(object, gone)], Vec::new())
     }
 
@@ -358,6 +376,7 @@ impl Reconciler {
         let namespace = self.objects.cache.namespace(&key.namespace);
         if namespace.is_none() && self.holds_addresses_by_namespace(key, object) {
             // The Namespace's watch is behind. Its event queues the object again.
+            debug!("waiting for the Namespace, which may name the pools");
             return None;
         }
 
@@ -391,6 +410,7 @@ impl Reconciler {
                     .read(|ledger| ledger.tables().nodes().get(&put.name).map(|row| row.ready));
                 let (ready, again) = self.readiness.evaluate(node, before, Timestamp::now());
                 if let Some(delay) = again {
+                    debug!(ready, ?delay, "the Node's readiness changes after a delay");
                     self.queues.reconcile.add_after(key.clone(), delay);
                 }
                 put.ready = ready;

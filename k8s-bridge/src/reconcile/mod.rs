@@ -13,7 +13,7 @@
 //! - Safety checks: `addresses_at_risk` finds addresses that a Pod may use before any watch reports
 //!   it. `pod_checks` queues lookups of such Pods, and `unobserved_pods` runs them and binds the
 //!   Pods. `absence` confirms deletions with the API server.
-//! - Reporting: `outcomes` reports what the ledger rejects.
+//! - Reporting: `outcomes` reports what the ledger rejects, and `span` names the object in the log.
 //!
 //! `pass` runs one loop per lane. The loop never blocks on the API server; safety checks run
 //! concurrently with it. `reconciler` holds the shared state. `services` has its own watch, and
@@ -39,6 +39,7 @@ mod reconciler;
 mod recorded;
 mod retained_pods;
 mod service_addresses;
+mod span;
 mod stale_records;
 
 mod services;

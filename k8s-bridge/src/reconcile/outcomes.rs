@@ -12,7 +12,7 @@ use holdfast_k8s_status::Refusal;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::row::Holder;
 use jiff::Timestamp;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::desired::Desired;
 use super::reconciler::Reconciler;
@@ -150,9 +150,13 @@ impl Reconciler {
         } else {
             now
         };
+
+        // A refused object is retried, and the same refusal deserves no second warning.
         if !self.feedback.set_refusal(key, refusal, since) {
+            debug!(object = %key, why = message, "still rejected");
             return;
         }
+
         warn!(object = %key, why = message, "object rejected; the last accepted spec stays in effect");
         let event = Event::new(key.clone(), live.uid.clone(), EventReason::Refused, message);
         self.feedback.recorder.record(if is_found_again {
@@ -208,6 +212,7 @@ impl Reconciler {
         if self.misaddressed.contains(key, &live.uid) {
             return;
         }
+        // Only the status of a running Pod shows which IPs it uses.
         if pod.status.phase.as_deref() != Some("Running") || pod.status.pod_ips.is_empty() {
             return;
         }

@@ -4,8 +4,10 @@ use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::lane::Lane;
 use tokio::time::Instant;
+use tracing::debug;
 
 use super::reconciler::Reconciler;
+use super::span::build_span;
 use crate::ledger::term_ledger::Deposed;
 
 impl Reconciler {
@@ -41,12 +43,20 @@ impl Reconciler {
             // disks or moves an IP.
             desired.retain(|desired| desired.live.is_none() || desired.key.kind == Kind::Node);
             for key in &keys {
+                let _span = build_span(key).entered();
+                debug!("IPs that objects record or name are not protected yet; retrying");
                 self.queues.reconcile.retry(key.clone());
             }
         }
 
+        // Without its record, the ledger would free the IPs of a lost Pod that may still run.
         let unrecorded = self.record_lost_pods(lost).await?;
+        for key in &unrecorded {
+            let _span = build_span(key).entered();
+            debug!("the lost Pod is not recorded yet; retrying");
+        }
         desired.retain(|desired| !unrecorded.contains(&desired.key));
+
         let mut desired = desired.into_iter().peekable();
         // Each kind is proposed by itself, because the addresses that one kind puts at risk depend
         // on the outcomes of the kinds before it. Deletions are proposed by themselves, because a

@@ -8,12 +8,13 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::ConditionReason;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Change, Event, Name, Rejection};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::addresses_at_risk::{AddressesAtRisk, addresses_at_risk};
 use super::desired::Desired;
 use super::pod_checks::Ordinal;
 use super::reconciler::Reconciler;
+use super::span::build_span;
 use crate::ledger::Unproposed;
 use crate::ledger::term_ledger::Deposed;
 
@@ -44,6 +45,7 @@ impl Reconciler {
             }
             if !is_any_proposed {
                 for (desired, rejection) in refused {
+                    let _span = build_span(&desired.key).entered();
                     self.handle_rejected(&desired, (&rejection).into(), rejection.to_string());
                 }
                 return Ok(());
@@ -71,25 +73,38 @@ impl Reconciler {
             while preview.as_ref().is_ok_and(Vec::is_empty) && desired.advance() {
                 preview = self.ledger.preview(&desired.action).await;
             }
+
+            let _span = build_span(&desired.key).entered();
+            // Bound first, the Pod would seem to use an IP that its StatefulSet is about to free.
             if self.is_waiting_for_stateful_set(&desired) {
+                debug!("waiting for the StatefulSet's new template");
                 self.queues
                     .reconcile
                     .add_after(desired.key, STATEFUL_SET_WAIT);
                 continue;
             }
+
+            // A Pod that no watch has reported yet may use an IP that the action frees.
             let changes = preview.as_ref().map_or(&[][..], Vec::as_slice);
             let at_risk = self.find_addresses_at_risk(&desired, changes);
             if !self.pod_checks.consume_result(&desired.key, &at_risk) {
+                debug!(?at_risk, "looking up Pods before their IPs are freed");
                 self.pod_checks.request_lookup(&desired.key, at_risk);
                 continue;
             }
+
             if let Some((address, pod)) = self.find_released_address_in_use(changes, &mut used) {
                 self.defer_release(desired.key, address, &pod);
                 continue;
             }
+
             match preview {
-                Ok(changes) if changes.is_empty() => self.handle_accepted(&desired),
+                Ok(changes) if changes.is_empty() => {
+                    debug!("nothing to do: the ledger is up to date");
+                    self.handle_accepted(&desired);
+                }
                 Ok(changes) => {
+                    debug!(action = ?desired.action, changes = changes.len(), "proposing");
                     self.pod_checks.record_unbinding(unbound_ordinals(&changes));
                     ready.push(desired);
                 }
@@ -150,6 +165,11 @@ impl Reconciler {
             {
                 Ok(outcomes) => {
                     for (mut desired, outcome) in entry.into_iter().zip(outcomes) {
+                        let _span = build_span(&desired.key).entered();
+                        if outcome.is_ok() {
+                            debug!(action = desired.action.name(), "applied");
+                        }
+
                         let has_more = outcome.is_ok() && desired.advance();
                         match outcome {
                             Ok(_) if has_more => unfinished.push(desired),
@@ -171,6 +191,7 @@ impl Reconciler {
                 }
                 Err(Unproposed::TooLarge(why)) => {
                     for desired in &entry {
+                        let _span = build_span(&desired.key).entered();
                         self.handle_rejected(desired, ConditionReason::TOO_LARGE, why.clone());
                     }
                 }
