@@ -8,6 +8,7 @@ use holdfast_api::gateway::{SHARED_BLOCK, SMALL_HAND_OVER_MAX};
 use holdfast_api::v1;
 use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
+use tracing::debug;
 
 use super::Coordinator;
 use crate::explain::Explainer;
@@ -36,6 +37,7 @@ impl Coordinator {
             self.update_route_sources(&states);
             self.publish_states(states, turn);
         } else {
+            debug!("keeping the routes and the status until every agent has reported");
             self.states.record_interruptions(&self.placements, &states);
         }
     }

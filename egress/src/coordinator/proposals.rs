@@ -7,7 +7,7 @@ use holdfast_statemachine::Action;
 use holdfast_statemachine::session::{Liveness, PutExclusions, PutSessions};
 use holdfast_statemachine::witness::WitnessSet;
 use rand::RngExt;
-use tracing::info;
+use tracing::{debug, info};
 
 use super::{Coordinator, LedgerCopy};
 use crate::exclusions;
@@ -148,6 +148,8 @@ impl Coordinator {
     }
 
     fn propose_action(&mut self, rows: Rows, action: Action) {
+        // Only the name is logged, because a witness set contains a key.
+        debug!(action = action.name(), "proposing");
         self.pending_proposals.insert(rows);
         self.outputs.push(Output::Propose(rows, Box::new(action)));
     }

@@ -8,6 +8,7 @@ use std::time::Instant;
 use holdfast_api::v1;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::SessionState;
+use tracing::{debug, debug_span};
 
 use super::{AddressState, Sessions};
 use crate::lease::Agent;
@@ -197,7 +198,11 @@ impl Sessions {
     }
 
     fn assign_ip(&self, item: &Item, survey: &Survey, decisions: &mut Decisions) -> AddressState {
+        let _span =
+            debug_span!("placement", egress = %item.egress, address = %item.address).entered();
+
         if let Some(node) = self.keep_inherited_ip(item, survey, decisions) {
+            debug!(%node, "leaving the IP on its host during the recovery");
             return self.describe_hosting(
                 item.address,
                 node,
@@ -210,6 +215,7 @@ impl Sessions {
         if let Some((holder, previous)) = self.find_previous_placement(item, survey)
             && let Some(why) = self.find_reason_to_stay(item, holder, survey)
         {
+            debug!(node = %holder, why, "leaving the IP on its previous Node");
             decisions.assign(holder, item, previous.epoch);
             decisions.delayed.insert(item.address, why);
             return self.describe_hosting(
@@ -221,8 +227,12 @@ impl Sessions {
 
         let (node, agent) = match self.find_host(item, survey.placements, &survey.listings) {
             Ok(host) => host,
-            Err(state) => return state,
+            Err(state) => {
+                debug!(?state, "no agent can host the IP");
+                return state;
+            }
         };
+
         if agent.last_heartbeat.is_none()
             && agent
                 .may_hold
@@ -230,20 +240,25 @@ impl Sessions {
                 .any(|held| held.contains(&item.address))
         {
             // It has been restarting since before this term.
+            debug!(%node, "leaving the IP on a Node whose agent restarts");
             let realised = v1::CarriedAddress {
                 realised: true,
                 ..Default::default()
             };
             return self.describe_hosting(item.address, node, Some(&realised));
         }
+
+        // Only a new assignment can give an IP a second host, so only that has to wait.
         if !agent.was_assigned(item.address, item.assignment.epoch) {
             let other_holder = survey
                 .holders_of(item.address)
                 .iter()
                 .find(|holder| *holder != node);
             if let Some(why) = self.find_obstacle(node, other_holder, survey) {
+                debug!(%node, why, "delaying the assignment");
                 return AddressState::Waiting(node.clone(), why);
             }
+            debug!(%node, epoch = item.assignment.epoch, "assigning the IP");
         }
 
         decisions.assign(node, item, item.assignment.epoch);
@@ -302,6 +317,7 @@ impl Sessions {
             );
         }
 
+        // Two Nodes must never answer for one IP, and a Node that has not reported may have any.
         if let Some(other) = other_holder.or(survey.unreported) {
             return Some(
                 self.explain_silence(other)
@@ -363,6 +379,8 @@ impl Sessions {
             .as_ref()
             .filter(|_| self.is_recovering && !matches!(item.place, Place::Refused(_)))?;
         let holders = survey.holders_of(item.address);
+
+        // Once this leader has assigned the IP, claims from before the outage no longer count.
         let has_placement = |agent: &Agent| {
             !agent.inherited.contains_key(&item.address)
                 && agent.was_assigned(item.address, item.assignment.epoch)

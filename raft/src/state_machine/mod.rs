@@ -5,6 +5,7 @@
     reason = "openraft's errors are returned as it wants them"
 )]
 
+mod debug_log;
 pub(crate) mod store_writer;
 
 use std::path::Path;
@@ -203,10 +204,7 @@ impl Applier {
             .traced
             .record_step(index, "apply", Some(began));
         for change in &applied.changes {
-            let revision = change.revision;
-            let cause = &change.cause;
-            let event = &change.event;
-            tracing::debug!(index = id.index, revision, ?cause, ?event, "changed");
+            debug_log::log_change(&self.store, index, change);
         }
         let clock = self.store.read(|ledger| ledger.tables().clock());
         self.stamped = Some((clock.time, began));
