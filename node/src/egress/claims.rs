@@ -169,6 +169,7 @@ impl Claims {
                 } else {
                     Claim::PROBING
                 };
+                debug!(%address, epoch, ?phase, "claiming an egress IP");
                 Claim::new(epoch, phase, now)
             });
             if let Some(received) = orders.hand_overs.remove(&address) {
@@ -184,6 +185,7 @@ impl Claims {
                 &mut claim.is_routed,
                 exit.as_ref().is_ok_and(|exit| exit.is_routed),
             );
+            // A routed IP was never probed for, so another host on the LAN may have it.
             if was_routed && !claim.is_routed {
                 claim.phase = Claim::PROBING;
             }
@@ -193,12 +195,17 @@ impl Claims {
                 .map(|link| link.name.clone());
             claim.probe_timeout = self.probe_timeout;
             let mac = link.and_then(|link| link.mac);
+            // The neighbours would go on sending to the previous MAC address.
             if std::mem::replace(&mut claim.mac, mac) != mac && claim.is_hosted() {
                 claim.start_announcing();
             }
             match exit {
-                Err(error) => claim.block(error.to_string(), now),
+                Err(error) => {
+                    debug!(%address, %error, "cannot host an egress IP");
+                    claim.block(error.to_string(), now);
+                }
                 Ok(exit) => {
+                    // A static or routed IP needs no probe.
                     if !is_on_lan && !claim.is_hosted() {
                         claim.phase = Phase::Clear;
                     }

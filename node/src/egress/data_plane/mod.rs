@@ -22,7 +22,7 @@ use holdfast_announce::Lan;
 use holdfast_api::v1;
 use holdfast_api::v1::traffic_report::Step;
 use tokio::sync::mpsc::UnboundedSender;
-use tracing::{debug, warn};
+use tracing::{debug, debug_span, warn};
 
 use self::schedule::Schedule;
 use super::announce::Claim;
@@ -241,6 +241,7 @@ impl DataPlane {
                 return Continue(self.handle_address_claim(claim, now));
             }
             Event::Leased(is_leased) => {
+                debug!(is_leased, "the lease has changed");
                 self.is_leased = is_leased;
                 self.request_update(now);
             }
@@ -333,6 +334,7 @@ impl DataPlane {
         {
             self.backlog.apply(&mut self.orders, now);
             self.dequeued = self.received;
+            debug!(order = self.dequeued.number, "updated the desired state");
             self.request_update(now);
         }
     }
@@ -344,14 +346,27 @@ impl DataPlane {
 
         // All replies up to now have been handled, so a claim that is clear now had no conflict.
         if self.is_leased && self.claims.send_frames(&self.lan, now, |_| true) {
+            debug!("the probes for an egress IP found no other host");
             self.failpoints.stop_if_set("probed");
             self.request_update(now);
         }
     }
 
     fn run_pass(&mut self, now: Instant) {
+        let _span = debug_span!("pass", node = %self.node, order = self.dequeued.number).entered();
+        debug!(
+            is_settled = self.is_settled,
+            is_leased = self.is_leased,
+            assigned = ?self.orders.assignments.keys(),
+            pod_routes = self.orders.routes.len(),
+            "starting a pass"
+        );
+
         self.has_rules = false;
         let error = self.reconcile().err().map(|error| error.to_string());
+        debug!(error = error.as_deref(), took = ?now.elapsed(), "finished the pass");
+
+        // A failed pass is retried, so only a new error gets a warning.
         if let Some(error) = error.as_ref().filter(|_| error != self.last_error) {
             warn!(error, "failed to program the data plane");
         }
@@ -359,6 +374,7 @@ impl DataPlane {
         let is_broken = self
             .schedule
             .record_pass(now, now.elapsed(), error.is_some());
+        // No notification tells that a neighbour has answered, so the next pass comes early.
         if self
             .resolving_since
             .is_some_and(|since| now < since + RESOLVE_TIMEOUT)

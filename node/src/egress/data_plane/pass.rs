@@ -6,7 +6,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use tracing::info;
+use tracing::{debug, info};
 
 use super::{DataPlane, RESOLVE_TIMEOUT};
 use crate::egress::announce::{Claim, Phase};
@@ -47,9 +47,11 @@ impl DataPlane {
         self.suspend_without_lease(orders)?;
         self.read_network(orders)?;
 
+        // Rules that are built from incomplete routes would give selected Pods a wrong source.
         if orders.has_routes {
             self.apply_desired_state(options, orders)
         } else {
+            debug!("no leader has listed the Pods yet; keeping the inherited rules");
             self.keep_inherited_state()
         }
     }
@@ -105,6 +107,8 @@ impl DataPlane {
         if self.is_leased || self.claims.is_suspended {
             return Ok(());
         }
+
+        debug!("the Node has no lease; suspending its egress IPs");
 
         // This does not wait for a transaction.
         self.claims
@@ -172,6 +176,7 @@ impl DataPlane {
     /// Keeps the previous agent's tables until a leader has listed the Pods, unless the fence was
     /// removed.
     fn keep_inherited_state(&mut self) -> io::Result<()> {
+        // Without the fence, nothing would silence an inherited IP when the lease expires.
         if tables::read_fence_checks(&self.netfilter)?.is_empty() {
             self.claims.all.clear();
         }
@@ -241,6 +246,7 @@ impl DataPlane {
             .held_ips()
             .any(|address| !plan.exits.contains_key(&address));
         if has_leftovers {
+            debug!("keeping removed IPs fenced until the next pass");
             self.failpoints.stop_if_set("unmapped");
         }
         self.install_addresses(&plan, &taken)?;
@@ -278,7 +284,10 @@ impl DataPlane {
                 forwards,
             )
         })?;
-        self.record_repair_if("routes", self.route.changes() != changes);
+
+        let has_changed = self.route.changes() != changes;
+        debug!(has_changed, "reconciled the routes");
+        self.record_repair_if("routes", has_changed);
         Ok(routing)
     }
 
@@ -348,6 +357,7 @@ impl DataPlane {
                 .time_step("tables", || tables::write_fence_only(&self.netfilter, plan))?,
         };
         let has_written = self.netfilter.changes() != changes;
+        debug!(has_changed = has_written, "reconciled the nftables rules");
 
         // A flush also ends the lease, which clears `is_settled`.
         if (self.is_settled && has_written) || (was_missing && self.state.pods.borrow().is_some()) {
@@ -374,6 +384,7 @@ impl DataPlane {
             self.claims
                 .reconcile_addresses(&self.route, plan.network, &pooled)
         })?;
+        debug!(has_changed, "reconciled the addresses");
         self.record_repair_if("addresses", has_changed);
         self.stop_at_failpoint("addressed", taken);
 
