@@ -5,6 +5,7 @@ mod apply_to_kubernetes;
 mod backups;
 mod conflicts;
 mod connections;
+mod debug_log;
 mod dev_once;
 mod documented_commands;
 mod dry_run;

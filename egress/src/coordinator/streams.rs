@@ -291,7 +291,7 @@ impl Coordinator {
                 report
                     .health
                     .as_ref()
-                    .is_none_or(|report| report.keeps_source_ports),
+                    .is_none_or(|health| health.keeps_source_ports),
             );
         }
         self.adopt_shared_ports(&report.routes);

@@ -9,6 +9,7 @@ mod bgp;
 mod chaos;
 mod cilium;
 mod connections;
+mod debug_log;
 mod explain;
 mod fabric;
 mod fencing;
@@ -150,6 +151,7 @@ const NETWORKS: &[Case<Lab>] = &[
     case!(parties::an_ip_leaves_a_node_that_alone_has_lost_its_gateway),
     case!(moves::a_pod_on_its_egress_node_keeps_its_ports_when_its_agent_and_the_leader_restart),
     case!(moves::the_logs_follow_a_move_and_are_silent_at_rest),
+    case!(debug_log::it_follows_an_assignment_and_a_pass),
     case!(cilium::no_ip_goes_to_an_unready_cilium_and_a_lapse_changes_the_policy),
     case!(cilium::policies_share_an_ip_until_none_names_it),
     case!(cilium::a_policy_names_only_the_node_that_hosts_its_ip),
