@@ -8,7 +8,14 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Inspect and troubleshoot",
-        &["status", "explain", "history", "watch", "node"],
+        &[
+            "status",
+            "explain",
+            "history",
+            "watch",
+            "node",
+            "bug-report",
+        ],
     ),
     (
         "Manage IP addresses",

@@ -3,6 +3,7 @@
 mod apply;
 mod apply_to_kubernetes;
 mod backups;
+mod bug_report;
 mod conflicts;
 mod connections;
 mod debug_log;

@@ -111,7 +111,7 @@ pub struct ClientArguments {
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = DEFAULT_STATEFUL_SET)]
     kubernetes: Option<Namespaced>,
     #[command(flatten)]
-    kubeconfig: Kubeconfig,
+    pub kubeconfig: Kubeconfig,
     /// Secret with the client certificate, in the controller's namespace [default: the first
     /// readable one of holdfast-admin, holdfast-operator and holdfast-viewer]
     #[arg(long, global = true, help_heading = "Kubernetes", value_name = "NAME")]
@@ -192,7 +192,8 @@ impl ClientArguments {
         })
     }
 
-    fn find_stateful_set(&self) -> Option<Namespaced> {
+    /// The controller's StatefulSet, if the replicas are reached through the API server.
+    pub fn find_stateful_set(&self) -> Option<Namespaced> {
         // As a kubectl plugin, use kubectl's cluster.
         let implied = || is_plugin().then(|| DEFAULT_STATEFUL_SET.parse().expect("it has a name"));
         self.kubernetes

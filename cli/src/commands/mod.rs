@@ -5,6 +5,7 @@ mod address_syntax;
 mod apply;
 mod arguments;
 mod backup_file;
+mod bug_report;
 pub mod certs;
 mod cluster;
 mod crds;
@@ -223,6 +224,20 @@ Examples:
     /// Filters can be repeated and combined: a change is printed if any of them matches. With -o
     /// json, each line is one change.
     Watch(Client<watch::WatchArgs>),
+    /// Collect status, objects, Events and logs into one archive
+    ///
+    /// The archive has each replica's status and version, the settings, and the ledger's Nodes,
+    /// pools and IPs. With --kubernetes, it also has Holdfast's objects and Events, and the logs of
+    /// its Pods. Secrets are left out, and keys, tokens and passwords are redacted.
+    ///
+    /// No quorum is needed. What cannot be read within --timeout causes a warning, and is listed in
+    /// the archive's errors.txt. The exit code is 3 if nothing can be read. JSON output has `file`
+    /// and `errors`.
+    #[command(after_help = "\
+Examples:
+  holdfast bug-report --kubernetes
+  holdfast bug-report report.tar.gz --kubernetes --node node1 --tail 2000")]
+    BugReport(Client<bug_report::BugReportArgs>),
     /// Move all egress IPs off a Node and stop assigning new ones to it
     ///
     /// The command is refused if an IP would be left without a Node, unless --force is given.
@@ -350,6 +365,7 @@ impl Verb {
             Verb::History(it) => history::run(&it.arguments, it.verb).await,
             Verb::Explain(it) => explain::run(&it.arguments, it.verb).await,
             Verb::Watch(it) => watch::run(&it.arguments, it.verb).await,
+            Verb::BugReport(it) => Box::pin(bug_report::run(&it.arguments, it.verb)).await,
             Verb::Drain(it) => operate::drain_node(it.verb, &it.arguments).await,
             Verb::Undrain(it) => it.verb.run(&it.arguments).await,
             Verb::Pin(it) => it.verb.run(&it.arguments).await,

@@ -119,7 +119,7 @@ impl ListView for v1::SetAsideAddress {
     }
 }
 
-async fn fetch(
+pub async fn fetch(
     client: &Client,
     of: &[v1::Reference],
     reading: ReadOptions,

@@ -1,20 +1,23 @@
-//! A fake kubelet port-forward endpoint, to which the API server sends requests for the Node's
-//! Pods.
+//! A fake kubelet's endpoints for port-forwards and logs, to which the API server sends requests
+//! for the Node's Pods.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{SinkExt, StreamExt};
 use holdfast_e2e::harness::node;
 use holdfast_test_support::free_addresses;
+use parking_lot::Mutex;
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 use rustls::ServerConfig;
 use rustls::crypto::ring;
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request, Response};
 use tokio_tungstenite::tungstenite::http::HeaderValue;
 use tokio_tungstenite::tungstenite::{self, Message};
@@ -25,9 +28,13 @@ const DATA: u8 = 0;
 const ERROR: u8 = 1;
 const PROTOCOL: &str = "v4.channel.k8s.io";
 
+/// The log of each Pod, by the Pod's name.
+type Logs = Mutex<BTreeMap<String, String>>;
+
 /// Forwards every port of the Pod with ordinal N to the N-th address, until it is dropped.
 pub struct Forwarder {
     address: String,
+    logs: Arc<Logs>,
     task: JoinHandle<()>,
 }
 
@@ -38,18 +45,31 @@ impl Forwarder {
         let listener = TcpListener::bind(&address).await.expect("a free address");
         let tls = TlsAcceptor::from(Arc::new(tls()));
         let replicas = Arc::new(replicas);
+        let logs = Arc::new(Logs::default());
+        let served_logs = logs.clone();
+
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let tls = tls.clone();
                 let replicas = replicas.clone();
+                let logs = served_logs.clone();
                 tokio::spawn(async move {
-                    if let Err(error) = forward(&tls, stream, &replicas).await {
+                    if let Err(error) = Box::pin(serve(&tls, stream, &replicas, &logs)).await {
                         eprintln!("forwarder: {error}");
                     }
                 });
             }
         });
-        Forwarder { address, task }
+        Forwarder {
+            address,
+            logs,
+            task,
+        }
+    }
+
+    /// Sets the log of a Pod. A request for the log of any other Pod hangs.
+    pub fn set_log(&self, pod: &str, text: &str) {
+        self.logs.lock().insert(pod.to_owned(), text.to_owned());
     }
 
     /// The Node of this kubelet.
@@ -85,10 +105,50 @@ fn tls() -> ServerConfig {
 }
 
 type Failed = Box<dyn std::error::Error + Send + Sync>;
+type Connection = BufReader<TlsStream<TcpStream>>;
+
+async fn serve(
+    tls: &TlsAcceptor,
+    stream: TcpStream,
+    replicas: &[String],
+    logs: &Logs,
+) -> Result<(), Failed> {
+    let mut stream = BufReader::new(tls.accept(stream).await?);
+
+    if stream.fill_buf().await?.starts_with(b"GET /containerLogs/") {
+        send_log(stream, logs).await
+    } else {
+        forward(stream, replicas).await
+    }
+}
+
+/// Answers one request, `/containerLogs/NAMESPACE/POD/CONTAINER`.
+async fn send_log(mut stream: Connection, logs: &Logs) -> Result<(), Failed> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        if stream.read_line(&mut head).await? == 0 {
+            return Err("the request is incomplete".into());
+        }
+    }
+
+    let pod = head.split('/').nth(3).expect("a Pod");
+    let log = logs.lock().get(pod).cloned();
+    if let Some(log) = log {
+        let length = log.len();
+        let response = format!(
+            "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{log}"
+        );
+        stream.write_all(response.as_bytes()).await?;
+        stream.flush().await?;
+    }
+
+    // The connection stays open until the API server closes it.
+    stream.read_to_string(&mut head).await?;
+    Ok(())
+}
 
 /// Answers one request, `/portForward/NAMESPACE/POD?port=PORT`.
-async fn forward(tls: &TlsAcceptor, stream: TcpStream, replicas: &[String]) -> Result<(), Failed> {
-    let stream = tls.accept(stream).await?;
+async fn forward(stream: Connection, replicas: &[String]) -> Result<(), Failed> {
     let mut ordinal = 0;
     let mut port = 0_u16;
     let accept = |request: &Request, mut response: Response| -> Result<Response, ErrorResponse> {

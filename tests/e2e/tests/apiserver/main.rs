@@ -6,6 +6,7 @@ mod antrea;
 mod antrea_controller;
 mod base;
 mod bgp_policies;
+mod bug_report;
 mod chart;
 mod collector;
 mod container;

@@ -28,16 +28,16 @@ admin: {groups: ['holdfast:admins']}
 ";
 
 /// Real replicas that stand for the Pods of `deploy`, and a kubelet that forwards their ports.
-struct Laptop {
-    group: LocalCluster,
-    directory: TempDir,
-    fixture: Fixture,
+pub struct Laptop {
+    pub group: LocalCluster,
+    pub directory: TempDir,
+    pub fixture: Fixture,
     _kubelet: Kubelet,
-    _forwarder: Forwarder,
+    pub forwarder: Forwarder,
 }
 
 impl Laptop {
-    async fn start() -> Laptop {
+    pub async fn start() -> Laptop {
         let fixture = Fixture::empty().await;
         let plane = fixture.control_plane();
         let directory = tempfile::tempdir().expect("a directory");
@@ -115,12 +115,12 @@ impl Laptop {
             directory,
             fixture,
             _kubelet: kubelet,
-            _forwarder: forwarder,
+            forwarder,
         }
     }
 
     /// Runs a client subcommand as the cluster's administrator, until it succeeds.
-    async fn insist(&self, words: &str) {
+    pub async fn insist(&self, words: &str) {
         let script = format!("holdfast {words} --kubernetes");
         let deadline = Instant::now() + PATIENCE;
         while let failed @ Ran { code: 1.., .. } = self
