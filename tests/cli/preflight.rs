@@ -149,7 +149,8 @@ impl Cluster {
         let mut preflight = command();
         preflight
             .env("KUBECONFIG", file.path())
-            .args(["preflight", "--kubernetes"])
+            .arg("preflight")
+            .args((!flags.contains("--kubernetes")).then_some("--kubernetes"))
             .args(flags.split_whitespace());
         prepare(&mut preflight);
         run(&mut preflight)
@@ -274,6 +275,11 @@ fn a_default_level_of_pod_security_is_found_before_the_namespace_exists() {
             &[found, "Talos", "kubectl create namespace holdfast", label],
         );
     }
+    talos.expect(
+        "--local-storage --kubernetes=network/holdfast",
+        1,
+        &["kubectl create namespace network"],
+    );
     talos.expect("", 0, &[]);
     talos.expect("--namespace Ipam", 2, &[]);
 
@@ -526,5 +532,31 @@ fn the_settings_for_each_cni_are_printed() {
         ),
     ] {
         cluster.expect("--egress-gateway", code, texts);
+    }
+}
+
+#[test]
+fn the_mode_has_its_own_flag_and_keeps_its_released_spelling() {
+    for (flags, mode) in [
+        ("--kubernetes", "standalone"),
+        ("--kubernetes=antrea", "antrea"),
+        ("--kubernetes --mode antrea", "antrea"),
+        ("--kubernetes=network/holdfast --mode antrea", "antrea"),
+    ] {
+        let ran = Cluster::new().run(&format!("{flags} -o json"), |_| ());
+        assert_eq!(ran.json()["mode"], mode, "{flags}");
+    }
+
+    for (flags, text) in [
+        ("--kubernetes=antera", "--mode selects"),
+        ("--kubernetes=Network/holdfast", "lowercase"),
+        (
+            "--kubernetes=antrea --mode standalone",
+            "--mode contradicts",
+        ),
+        ("--kubernetes=a/b --namespace c", "--namespace contradicts"),
+    ] {
+        let ran = Cluster::new().run(flags, |_| ()).expect(2);
+        assert!(ran.err.contains(text), "{ran:#?}");
     }
 }

@@ -297,6 +297,18 @@ impl ClientArguments {
     }
 }
 
+/// Sets a flag from the value of `--kubernetes`, unless the two contradict each other.
+pub fn merge_flag<T: PartialEq>(name: &str, flag: &mut Option<T>, value: T) -> Result<(), Failure> {
+    if flag.as_ref().is_some_and(|given| *given != value) {
+        return Err(Failure::Usage(format!(
+            "--{name} contradicts the value of --kubernetes: give the {name} only once"
+        )));
+    }
+
+    *flag = Some(value);
+    Ok(())
+}
+
 /// A duration that is malformed or zero.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected {}, above 0s", duration::ALLOWED)]

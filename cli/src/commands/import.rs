@@ -40,8 +40,9 @@ pub struct ImportArgs {
     #[arg(long)]
     apply: bool,
     /// Has no effect: this command always uses the Kubernetes API
-    #[arg(long)]
-    kubernetes: bool,
+    #[arg(long, value_name = "NAMESPACE/NAME")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "holdfast/holdfast")]
+    kubernetes: Option<Namespaced>,
     #[command(flatten)]
     cluster_of: Kubeconfig,
     /// Output format

@@ -31,6 +31,7 @@ mod pod_egress;
 mod pool;
 mod port_forward;
 mod preflight;
+mod preflight_target;
 mod proposal;
 mod reservation;
 mod responses;
@@ -43,7 +44,7 @@ mod watch;
 
 use clap::{Args, Subcommand};
 
-pub use arguments::{DEFAULT_ENDPOINTS, ReadOptions};
+pub use arguments::{DEFAULT_ENDPOINTS, ReadOptions, merge_flag};
 pub use egress::fetch as fetch_egresses;
 pub use explain::{fetch as fetch_explanations, format_explanation as explanation};
 pub use export::fetch as fetch_export;
@@ -317,8 +318,8 @@ A check fails if:
   CNI           Cilium or Calico is configured to bypass netfilter; with --egress-cilium, Cilium's gateway is off
 
 Examples:
-  holdfast preflight --kubernetes           Holdfast alone manages pools and Egresses
-  holdfast preflight --kubernetes=antrea    Holdfast runs alongside Antrea
+  holdfast preflight --kubernetes                  Holdfast alone manages pools and Egresses
+  holdfast preflight --kubernetes --mode antrea    Holdfast runs alongside Antrea
   holdfast preflight --kubernetes --helm --local-storage --egress-gateway")]
     Preflight(preflight::PreflightArgs),
     /// Move a network from whereabouts or host-local without renumbering

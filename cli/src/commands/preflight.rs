@@ -7,16 +7,24 @@ use holdfast_server::kubeconfig::Kubeconfig;
 use holdfast_server::wire::words::counted;
 use serde::Serialize;
 
+use super::arguments::merge_flag;
 use super::output::{self, Format, print_lines};
+use super::preflight_target::{Target, TargetParser};
 use crate::failure::Failure;
 
 /// See `holdfast preflight --help`.
 #[derive(Args, Clone, Debug)]
 pub struct PreflightArgs {
-    /// The mode to check the cluster for
-    #[arg(long, value_enum, num_args = 0..=1, require_equals = true, default_missing_value = "standalone")]
-    #[arg(required = true)]
-    kubernetes: Mode,
+    /// Check the kubeconfig's cluster for this controller StatefulSet. A mode as the value stands
+    /// for --mode [default: holdfast/holdfast]
+    #[arg(long, value_name = "NAMESPACE/NAME", value_parser = TargetParser)]
+    #[arg(require_equals = true, hide_possible_values = true)]
+    #[arg(required_unless_present = "mode")]
+    #[allow(clippy::option_option, reason = "clap's type for an optional value")]
+    kubernetes: Option<Option<Target>>,
+    /// The mode to check the cluster for [default: standalone]
+    #[arg(long, value_enum)]
+    mode: Option<Mode>,
     /// The ID of your controller, if it runs outside --namespace; the `status` subcommand prints it
     #[arg(long, value_name = "ID", value_parser = parse_cluster_id)]
     cluster: Option<String>,
@@ -44,9 +52,10 @@ struct InstallArgs {
     /// The install uses the Helm chart, which creates missing CRDs
     #[arg(long)]
     helm: bool,
-    /// The Namespace of the install; a controller that runs there counts as yours
-    #[arg(long, value_name = "NAME", default_value = "holdfast", value_parser = parse_namespace)]
-    namespace: String,
+    /// The Namespace of the install; a controller that runs there counts as yours [default: that
+    /// of --kubernetes]
+    #[arg(long, value_name = "NAME", value_parser = parse_namespace)]
+    namespace: Option<String>,
     /// The number of replicas (replicas)
     #[arg(long, value_name = "1|3|5", default_value = "3", value_parser = parse_replica_count)]
     replicas: usize,
@@ -87,7 +96,7 @@ fn parse_cluster_id(text: &str) -> Result<String, &'static str> {
         .ok_or("use the 16 hex digits that the status subcommand prints; --context selects a Kubernetes cluster")
 }
 
-fn parse_namespace(text: &str) -> Result<String, &'static str> {
+pub fn parse_namespace(text: &str) -> Result<String, &'static str> {
     let has_only_allowed = text
         .bytes()
         .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
@@ -134,7 +143,7 @@ fn parse_taint_key(text: &str) -> Result<String, &'static str> {
 impl From<InstallArgs> for Plan {
     fn from(args: InstallArgs) -> Plan {
         let mut plan = Plan::default();
-        plan.namespace = args.namespace;
+        plan.namespace = args.namespace.unwrap_or_else(|| "holdfast".to_owned());
         plan.installs_crds = args.helm;
         plan.replicas = args.replicas;
         plan.storage = match args.storage_class.filter(|name| !name.is_empty()) {
@@ -185,9 +194,17 @@ impl From<Check> for Item {
 }
 
 /// Runs `preflight`.
-pub async fn run(args: PreflightArgs) -> Result<(), Failure> {
+pub async fn run(mut args: PreflightArgs) -> Result<(), Failure> {
+    match args.kubernetes.flatten() {
+        Some(Target::Mode(mode)) => merge_flag("mode", &mut args.mode, mode)?,
+        Some(Target::Namespace(name)) => {
+            merge_flag("namespace", &mut args.install.namespace, name)?;
+        }
+        None => {}
+    }
+
     let client = args.cluster_of.client().await?;
-    let mode = args.kubernetes.into();
+    let mode = args.mode.unwrap_or(Mode::Standalone).into();
     let plan = args.install.into();
     let checks = Box::pin(preflight::predict(
         &client,
@@ -196,6 +213,7 @@ pub async fn run(args: PreflightArgs) -> Result<(), Failure> {
         &plan,
     ))
     .await;
+
     let items: Vec<Item> = checks.into_iter().map(Item::from).collect();
     let unfit = items.iter().filter(|item| !item.fit).count();
     if args.output == Format::Table {
@@ -212,6 +230,7 @@ pub async fn run(args: PreflightArgs) -> Result<(), Failure> {
             },
         )?;
     }
+
     if unfit == 0 {
         return Ok(());
     }

@@ -38,16 +38,21 @@ pub struct DevArgs {
     /// Use a temporary copy of the built-in example manifests (deploy/examples)
     #[arg(long, conflicts_with_all = ["paths", "kubernetes"])]
     example: bool,
-    /// Watch the cluster of the current kubeconfig instead of files, in this mode
+    /// Watch the cluster of the current kubeconfig instead of files. A value stands for --mode
     #[arg(
         long,
         value_enum,
         num_args = 0..=1,
+        value_name = "MODE",
+        hide_possible_values = true,
         require_equals = true,
-        default_missing_value = "standalone",
         conflicts_with_all = ["paths", "once", "lenient"]
     )]
-    kubernetes: Option<Mode>,
+    #[allow(clippy::option_option, reason = "clap's type for an optional value")]
+    kubernetes: Option<Option<Mode>>,
+    /// The mode, with --kubernetes [default: standalone]
+    #[arg(long, value_enum, requires = "kubernetes", conflicts_with_all = ["paths", "example"])]
+    mode: Option<Mode>,
     /// Store the replicas' data in this directory [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -102,6 +107,10 @@ pub async fn run(mut args: DevArgs) -> Result<(), Failure> {
         let given = counted(args.listen.len() as u64, "address", "addresses");
         return Err(Failure::Usage(format!("--listen: {given} given, 3 needed")));
     }
+    if let Some(Some(mode)) = args.kubernetes {
+        commands::merge_flag("mode", &mut args.mode, mode)?;
+    }
+
     commands::exit_on_closed_stdout();
     logging::start(args.log_format, &args.log_level)?;
     holdfast_server::grpc::raise_open_files();
@@ -112,8 +121,8 @@ pub async fn run(mut args: DevArgs) -> Result<(), Failure> {
     // A mistake in the files is reported before anything starts.
     let input = commands::Input::read(&args.paths, &source, args.lenient)?;
     let mut signals = Signals::listen()?;
-    let bridge = args.kubernetes.map(|mode| Options {
-        mode: mode.into(),
+    let bridge = args.kubernetes.map(|_| Options {
+        mode: args.mode.unwrap_or(Mode::Standalone).into(),
         ..Options::default()
     });
     let cluster = match bridge {

@@ -75,7 +75,7 @@ pub struct RecoverArgs {
     first_member: FirstMember,
     /// Create the new Raft cluster. Without it, the command only describes the data and exits with
     /// 2
-    #[arg(long)]
+    #[arg(long, visible_alias = "force-new-cluster")]
     force_new_group: bool,
     /// Restore this snapshot file into an empty data directory, like `snapshot restore`
     #[arg(
@@ -112,7 +112,12 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "LOCATION")]
     archive: Option<Location>,
     /// The ID of the lost Raft cluster, if the archive has several
-    #[arg(long, value_name = "ID", conflicts_with = "file")]
+    #[arg(
+        long,
+        visible_alias = "cluster",
+        value_name = "ID",
+        conflicts_with = "file"
+    )]
     group: Option<String>,
     /// If the archive's log is damaged or has a gap, restore up to that point
     #[arg(long, conflicts_with = "file")]
