@@ -104,3 +104,28 @@ fn the_size_of_a_large_pool_is_exact() {
         ]
     );
 }
+
+#[test]
+fn a_near_miss_gets_the_right_command() {
+    for (line, tip) in [
+        ("history shop/kafka", "--reservation shop/kafka --ordinal N"),
+        ("history web", "`holdfast history --egress web`"),
+        ("node drain a", "`holdfast drain NODE`"),
+        ("egress pin web a", "`holdfast pin EGRESS NODE`"),
+        ("fence a", "`holdfast node fence NODE`"),
+        ("delete egress web", "`kubectl delete KIND NAME`"),
+        ("egress delete web", "`kubectl delete KIND NAME`"),
+        ("delete member a", "`holdfast member remove NAME`"),
+        ("status --kubernetes a/b", "--kubernetes=a/b"),
+        ("--kubernetes a/b status", "--kubernetes=a/b"),
+        ("pool --kubernetes a/b list", "--kubernetes=a/b"),
+        ("serve --mode antrea", "--kubernetes=MODE"),
+        ("sysdump", "`holdfast bug-report`"),
+    ] {
+        let args: Vec<&str> = line.split(' ').collect();
+        let ran = holdfast_test_support::holdfast(&args).expect(2);
+
+        assert!(ran.err.contains(tip), "{line}: {ran:#?}");
+        assert!(!ran.err.contains("similar"), "{line}: {ran:#?}");
+    }
+}

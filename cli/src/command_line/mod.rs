@@ -23,12 +23,14 @@ use crate::commands::{eprint_line, eprint_lines};
 
 /// Parses the arguments of this process. Exits if they are wrong, or ask for help.
 pub fn parse_args(mut command: Command) -> ArgMatches {
-    let words: Vec<OsString> =
-        order::move_subcommands_first(&command, std::env::args_os().collect());
+    let typed: Vec<OsString> = std::env::args_os().collect();
+    let words = order::move_subcommands_first(&command, typed.clone());
+
     let parsed = command.try_get_matches_from_mut(&words);
     let parsed =
         parsed.and_then(|matches| tips::refuse_verb_as_owner(&matches, &words).map(|()| matches));
-    let matches = parsed.unwrap_or_else(|error| exit_with_error(&tips::add_tip(error, &words)));
+    let matches = parsed.unwrap_or_else(|error| exit_with_error(&tips::add_tip(error, &typed)));
+
     variables::unused_variable_warnings(&command, matches.subcommand_name())
         .iter()
         .for_each(eprint_line);

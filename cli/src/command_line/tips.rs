@@ -5,16 +5,41 @@ use std::ffi::OsString;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Error};
+use holdfast_api::escape;
 
 use crate::plugin::command_name;
 
-/// Subcommands and flags of kubectl and etcdctl, each with a tip.
-const OTHER_TOOL_TIPS: [(&[&str], &str); 10] = [
+/// Subcommands and flags of other tools, or in the wrong place, each with a tip.
+const WORD_TIPS: [(&[&str], &str); 19] = [
+    (
+        &["drain", "cordon"],
+        "`holdfast drain NODE` moves the egress IPs off a Node",
+    ),
+    (&["undrain", "uncordon"], "use `holdfast undrain NODE`"),
+    (&["fence"], "use `holdfast node fence NODE`"),
+    (&["pin", "move"], "use `holdfast pin EGRESS NODE`"),
+    (&["unpin"], "use `holdfast unpin EGRESS`"),
+    (&["rebalance"], "use `holdfast rebalance`"),
+    (
+        &["sysdump", "bugtool", "must-gather"],
+        "use `holdfast bug-report`",
+    ),
+    (
+        &["create", "edit"],
+        "declare objects with kubectl or, without Kubernetes, with `holdfast apply -f FILE`",
+    ),
+    (
+        &["--mode"],
+        "only preflight and dev have --mode; serve takes --kubernetes=MODE",
+    ),
     (
         &["get", "list", "ls"],
         "the noun comes first, as in `holdfast pool list` and `holdfast egress get NAME`",
     ),
-    (&["describe"], "`holdfast explain NAME` describes an object"),
+    (
+        &["describe", "explain"],
+        "`holdfast explain NAME` describes an object",
+    ),
     (
         &["endpoint", "health", "alarm"],
         "`holdfast status` shows the health of each endpoint",
@@ -51,17 +76,31 @@ pub fn add_tip(mut error: Error, words: &[OsString]) -> Error {
         Some(ContextValue::String(text)) => Some(text.as_str()),
         _ => None,
     };
+    let is_history_address = words.iter().any(|word| word == "history")
+        && context(ContextKind::InvalidArg).is_some_and(|name| !name.starts_with('-'));
+
     let tip = match error.kind() {
-        ErrorKind::InvalidSubcommand => {
-            context(ContextKind::InvalidSubcommand).and_then(tip_for_word)
+        ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument => {
+            context(ContextKind::InvalidSubcommand)
+                .or(context(ContextKind::InvalidArg))
+                .and_then(|word| {
+                    tip_for_deletion(word, words)
+                        .or_else(|| tip_for_word(word))
+                        .or_else(|| tip_for_missing_equals(word, words))
+                })
         }
-        ErrorKind::UnknownArgument => context(ContextKind::InvalidArg).and_then(tip_for_word),
+        ErrorKind::ValueValidation if is_history_address => {
+            context(ContextKind::InvalidValue).and_then(tip_for_history)
+        }
         ErrorKind::InvalidValue | ErrorKind::ValueValidation => {
             context(ContextKind::InvalidValue).and_then(|value| tip_for_variable(value, words))
         }
         _ => None,
     };
+
     if let Some(tip) = tip {
+        let tip = tip.replace("`holdfast ", &format!("`{} ", command_name()));
+
         // Clap's own guesses go by spelling alone.
         error.remove(ContextKind::SuggestedSubcommand);
         error.remove(ContextKind::SuggestedArg);
@@ -74,10 +113,61 @@ pub fn add_tip(mut error: Error, words: &[OsString]) -> Error {
 }
 
 fn tip_for_word(word: &str) -> Option<String> {
-    let (_, tip) = OTHER_TOOL_TIPS
-        .iter()
-        .find(|(words, _)| words.contains(&word))?;
-    Some(tip.replace("`holdfast ", &format!("`{} ", command_name())))
+    let (_, tip) = WORD_TIPS.iter().find(|(words, _)| words.contains(&word))?;
+    Some((*tip).to_owned())
+}
+
+/// By its spelling, `delete` is nearest to `release`, which is only for named owners.
+fn tip_for_deletion(word: &str, words: &[OsString]) -> Option<String> {
+    if !["delete", "del", "remove", "rm"].contains(&word) {
+        return None;
+    }
+
+    let for_noun = words.iter().find_map(|noun| match noun.to_str()? {
+        "member" => Some("use `holdfast member remove NAME`"),
+        "reservation" => Some("use `holdfast reservation release NAMESPACE/NAME`"),
+        "set-aside" => Some("see `holdfast set-aside release --help`"),
+        "grant" | "owner" => Some("use `holdfast release OWNER`"),
+        _ => None,
+    });
+    let for_object = "use `kubectl delete KIND NAME`; without Kubernetes, remove the object from \
+                      its manifests and run `holdfast apply -f DIR --set NAME --prune`";
+    Some(for_noun.unwrap_or(for_object).to_owned())
+}
+
+/// After a space, the value of `--kubernetes` counts as an argument, so a `word` is left over.
+fn tip_for_missing_equals(word: &str, words: &[OsString]) -> Option<String> {
+    let flag = words.iter().position(|given| given == "--kubernetes")?;
+    let value = words.get(flag + 1)?.to_str()?;
+
+    let is_stateful_set = value.contains('/') && !value.starts_with('-');
+    (is_stateful_set && !word.starts_with('-')).then(|| {
+        format!(
+            "the value needs =, as in --kubernetes={}",
+            escape::line(value)
+        )
+    })
+}
+
+/// Unlike `explain`, `history` takes a name only after the flag of its kind.
+fn tip_for_history(value: &str) -> Option<String> {
+    // For a mistyped IP, the error already says what to write.
+    if value.contains(':') || !value.starts_with(char::is_alphabetic) {
+        return None;
+    }
+
+    let name = escape::line(value);
+    Some(if name.contains('/') {
+        format!(
+            "for a StatefulSet, use `holdfast history --reservation {name} --ordinal N`; \
+                 otherwise --pod or --ipam-claim"
+        )
+    } else {
+        format!(
+            "for an Egress, use `holdfast history --egress {name}`; \
+                 otherwise --node, --owner, --pod or --reservation"
+        )
+    })
 }
 
 /// Clap names the flag even if the value is from its variable.
