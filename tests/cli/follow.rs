@@ -61,7 +61,7 @@ fn only_the_egresses_of_a_failed_node_move() {
             .line(|line| line.contains(" Egress ") && line.contains(" from Node gateway-2"));
         assert!(
             line.contains("its Node is not ready")
-                && line.contains("[PutNode gateway-2 by manifests:dev]"),
+                && line.contains("[Apply Node gateway-2 by manifests:dev]"),
             "{line}"
         );
     }

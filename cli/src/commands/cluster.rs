@@ -110,7 +110,7 @@ const STATUS_HEADERS: [&str; 11] = [
     "REVISION",
     "DIGEST",
     "FREE DISK",
-    "RULES",
+    "CLUSTER-VERSION",
 ];
 
 /// See `holdfast status --help`.

@@ -26,14 +26,14 @@ pub enum EgressVerb {
     /// then polls every second, and ignores changes to PACKETS alone.
     #[command(after_long_help = "\
 Columns:
-  STATE       Placed, Pinned, Unplaced (no eligible Node), Waiting (no IP) or Static (no pool)
-  WHY         why the IP has no Node, or why its traffic does not pass
+  STATE         Placed, Pinned, Unplaced (no eligible Node), Waiting (no IP) or Static (no pool)
+  WHY           why the IP has no Node, or why its traffic does not pass
 
 With the Egress gateway:
-  DECIDED     the Node that the ledger assigned; replaces NODE, and is what --node matches
-  REALISED    the Node that hosts the IP now, and SINCE when
-  PACKETS     packets sent from the IP since that Node took it over
-  PODS        scheduled, non-terminated Pods that use the Egress; unknown until Pods are listed")]
+  ASSIGNED      the Node that the ledger assigned; replaces NODE, and is what --node matches
+  PROGRAMMED    the Node that hosts the IP now, and SINCE when
+  PACKETS       packets sent from the IP since that Node took it over
+  PODS          scheduled, non-terminated Pods that use the Egress; unknown until Pods are listed")]
     List {
         /// Only Egresses with an IP assigned to this Node
         #[arg(long, default_value = "", hide_default_value = true)]
@@ -129,7 +129,16 @@ impl ToJson for RealisedEgress {
 
 impl ListView for RealisedEgress {
     const HEADERS: &'static [&'static str] = &[
-        "EGRESS", "IP", "DECIDED", "POOL", "STATE", "REALISED", "SINCE", "PACKETS", "WHY", "PODS",
+        "EGRESS",
+        "IP",
+        "ASSIGNED",
+        "POOL",
+        "STATE",
+        "PROGRAMMED",
+        "SINCE",
+        "PACKETS",
+        "WHY",
+        "PODS",
     ];
     const VOLATILE_COLUMN: Option<&'static str> = Some("PACKETS");
     const REFRESH: Option<Duration> = Some(gateway::REFRESH);

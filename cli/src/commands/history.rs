@@ -106,6 +106,14 @@ impl Of {
     }
 }
 
+/// Words a cause for people: the ledger's `PutNode` is what kubectl calls applying a Node.
+pub fn format_cause(cause: &str) -> String {
+    match cause.strip_prefix("Put") {
+        Some(rest) => format!("Apply {rest}"),
+        None => cause.to_owned(),
+    }
+}
+
 impl ListView for v1::Interval {
     const HEADERS: &'static [&'static str] = &[
         "ADDRESS", "WHAT", "WHO", "FROM", "TO", "BEGUN BY", "ENDED BY",
@@ -124,7 +132,7 @@ impl ListView for v1::Interval {
         };
         let cause = |end: &Option<v1::interval::End>| {
             end.as_ref()
-                .map(|end| end.cause.clone())
+                .map(|end| format_cause(&end.cause))
                 .unwrap_or_default()
         };
         vec![vec![

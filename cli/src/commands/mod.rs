@@ -141,9 +141,9 @@ Examples:
     /// `unreachable`.
     #[command(after_long_help = "\
 Columns:
-  LAG       committed log entries that the replica has not applied yet
-  DIGEST    hash of the ledger; equal on replicas with the same APPLIED index
-  RULES     the cluster version in effect / the newest that the replica's binary supports")]
+  LAG                committed log entries that the replica has not applied yet
+  DIGEST             hash of the ledger; equal on replicas with the same APPLIED index
+  CLUSTER-VERSION    the version in effect / the newest that the replica's binary supports")]
     Status(Client<cluster::StatusArgs>),
     /// Show IPPools and ExternalIPPools and their usage
     Pool(Noun<pool::PoolVerb>),

@@ -30,16 +30,16 @@ pub enum NodeVerb {
     /// alone.
     #[command(after_long_help = "\
 Columns:
-  AGENT       whether an agent is registered for the Node; it may not be running now
-  PROBLEMS    failed Node checks that the agent reports (`problems` in JSON)
+  AGENT         whether an agent is registered for the Node; it may not be running now
+  PROBLEMS      failed Node checks that the agent reports (`problems` in JSON)
 
 With the Egress gateway:
-  SESSION     the agent's session: active, withdrawn, restarting, vanished or none
-  LEASE       the longest that the Node's lease may still last, by the leader's clock
-  TROUBLE     why the agent cannot host egress IPs
-  WITNESS     whether the agent vouches for other Nodes' leases while there is no leader
-  BGP         sessions of the agent's BGP speaker: established/configured
-  WARNINGS    why the Node cannot serve some pools or Pods, BGP sessions that are down, and settings to correct")]
+  SESSION       the agent's session: active, withdrawn, restarting, vanished or none
+  LEASE         the longest that the Node's lease may still last, by the leader's clock
+  EGRESS-ERROR  why the agent cannot host egress IPs
+  WITNESS       whether the agent vouches for other Nodes' leases while there is no leader
+  BGP           sessions of the agent's BGP speaker: established/configured
+  WARNINGS      why the Node cannot serve some pools or Pods, BGP sessions that are down, and settings to correct")]
     List {
         #[command(flatten)]
         options: ListOptions,
@@ -233,7 +233,7 @@ impl ListView for NodeWithSession {
         "SOURCE",
         "SESSION",
         "LEASE",
-        "TROUBLE",
+        "EGRESS-ERROR",
         "WITNESS",
         "BGP",
         "WARNINGS",

@@ -200,7 +200,14 @@ fn format_summary(it: &Contents, format: Format) -> Result<String, Failure> {
         Format::Table => {}
     }
     let mut table = Table::new(&[
-        "INDEX", "REVISION", "ROWS", "CHANGES", "RULES", "DIGEST", "SIZE", "MEMBERS",
+        "INDEX",
+        "REVISION",
+        "ROWS",
+        "CHANGES",
+        "CLUSTER-VERSION",
+        "DIGEST",
+        "SIZE",
+        "MEMBERS",
     ]);
     let mut cells = [it.index, it.revision, it.rows, it.changes, it.rules.into()]
         .map(|n| n.to_string())

@@ -7,6 +7,7 @@ use holdfast_api::v1;
 
 use super::arguments::{ClientArguments, ReadOptions};
 use super::filters;
+use super::history::format_cause;
 use super::names::{Namespaced, PoolKind, parse_address, reference};
 use super::output::{self, Format, Json};
 use crate::failure::Failure;
@@ -81,7 +82,10 @@ impl WatchArgs {
 pub fn line(change: &v1::Change) -> String {
     holdfast_api::escape::line(format_args!(
         "rev {:<5} {}  {}  [{}]",
-        change.revision, change.at, change.text, change.cause
+        change.revision,
+        change.at,
+        change.text,
+        format_cause(&change.cause)
     ))
 }
 

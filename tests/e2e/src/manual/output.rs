@@ -9,7 +9,7 @@ const NODE: &str = "<node>";
 const REPLICA: &str = "<replica>";
 /// Watches of two kinds have no common order. If a pool and its user are applied together, the
 /// later of these commands allocates the IP.
-const ALLOCATING_COMMANDS: [&str; 2] = ["Reserve", "PutPool"];
+const ALLOCATING_COMMANDS: [&str; 2] = ["Reserve", "ApplyPool"];
 /// Container IDs are shortened to this many digits or more.
 const ID_LENGTH_MIN: usize = 12;
 
@@ -50,6 +50,9 @@ fn normalize(line: &str) -> String {
         .next()
         .filter(|first| is_replica(first));
     let line = replica.map_or_else(|| line.to_owned(), |name| line.replace(name, REPLICA));
+
+    // Both allocating commands must have the same number of words.
+    let line = line.replace("Apply Pool", "ApplyPool");
 
     let mut words = Vec::new();
     let mut previous = "";
