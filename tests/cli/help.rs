@@ -132,3 +132,24 @@ fn completion_is_generated_for_each_shell() {
         );
     }
 }
+
+#[test]
+fn internal_subcommands_are_hidden_and_still_exist() {
+    let listed = verbs();
+
+    for name in ["init-volume", "migrate"] {
+        assert!(!listed.iter().any(|verb| verb == name), "{name}");
+        holdfast(&[name, "--help"]).expect(0);
+    }
+}
+
+#[test]
+fn the_help_of_explain_has_every_kind_that_it_accepts() {
+    let error = holdfast(&["explain", "nonsense", "a"]).expect(2).err;
+    let (_, kinds) = error.trim().split_once("the kinds are ").expect("a list");
+    assert!(kinds.contains("ipamclaim"), "{kinds}");
+
+    let help = holdfast(&["explain", "--help"]).expect(0).out;
+    let unwrapped = help.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(unwrapped.contains(kinds), "{help}");
+}

@@ -33,8 +33,7 @@ const KINDS: [(&str, &str); 11] = [
 /// See `holdfast explain --help`.
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
-    /// An IP, or the name of a pool, StatefulSet, IPAMClaim, Pod, Egress, Node or owner, optionally
-    /// preceded by its kind and a space or slash
+    #[arg(help = describe_name_argument())]
     #[arg(value_name = "NAME", num_args = 1..=2, required = true)]
     what: Vec<String>,
     /// For a Pod: explain its traffic to this destination IP, which may be exempt from SNAT
@@ -45,6 +44,18 @@ pub struct ExplainArgs {
     namespace: Option<String>,
     #[command(flatten)]
     reading: ReadOptions,
+}
+
+fn list_kinds() -> String {
+    KINDS.map(|(word, _)| word).join(", ")
+}
+
+fn describe_name_argument() -> String {
+    format!(
+        "An IP or an object's name, optionally preceded by its kind and a space or slash. \
+         The kinds are {}",
+        list_kinds()
+    )
 }
 
 /// The ledger's explanation of an object and, for a Pod, the egress gateway's.
@@ -288,9 +299,12 @@ fn parse_kind(word: &str) -> Option<&'static str> {
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, args: ExplainArgs) -> Result<(), Failure> {
     let explain = async |word: &str, what: &str| {
-        let words = || KINDS.map(|(word, _)| word).join(", ");
-        let unknown =
-            || Failure::Usage(format!("{word:?} is not a kind; the kinds are {}", words()));
+        let unknown = || {
+            Failure::Usage(format!(
+                "{word:?} is not a kind; the kinds are {}",
+                list_kinds()
+            ))
+        };
         let kind = if word.is_empty() {
             ""
         } else {

@@ -188,9 +188,8 @@ Examples:
     History(Client<history::HistoryArgs>),
     /// Show an object's IPs, what it is waiting for, and why
     ///
-    /// KIND is address, pool, ippool, externalippool, statefulset, reservation, pod, egress, node
-    /// or owner. Without it, every object with that name is shown. An object that the Kubernetes
-    /// bridge refused is not in the ledger: `holdfast status` shows the reason.
+    /// Without KIND, every object with that name is shown. An object that the Kubernetes bridge
+    /// refused is not in the ledger: `holdfast status` shows the reason.
     ///
     /// For an Egress, the output shows the ledger's assignment, not the state of the Nodes'
     /// datapath. Each Node is listed as eligible or with the first check that it fails: `NotReady`,
@@ -283,6 +282,7 @@ Examples:
     /// cluster, with all its rows and history. The original files move to the subdirectory
     /// replaced-TIME. Start that replica as before, then start the others with empty data
     /// directories and add them with `holdfast member add`.
+    #[command(hide = true)]
     Migrate(restore::MigrateArgs),
     /// Verify the ledger's integrity and compare it across replicas
     ///
@@ -315,7 +315,10 @@ A check fails if:
   Nodes         fewer Nodes are schedulable than there are replicas
   kernels       a Node runs Linux before 5.18, other than the kernel of RHEL 9.4 or later
   runtimes      a Node runs containerd before 1.6 (before 2.0, a warning about cniVersion 1.1.0)
+  Pod Security  admission would reject the chart's Pods for their host network or hostPath volumes
   CNI           Cilium or Calico is configured to bypass netfilter; with --egress-cilium, Cilium's gateway is off
+
+The checks for BGP and floating IPs only warn.
 
 Examples:
   holdfast preflight --kubernetes                  Holdfast alone manages pools and Egresses
@@ -347,6 +350,7 @@ Examples:
     ///
     /// The chart runs this as root in an init container, because the kubelet does not apply fsGroup
     /// to such a volume.
+    #[command(hide = true)]
     InitVolume(init_volume::InitVolumeArgs),
 }
 
