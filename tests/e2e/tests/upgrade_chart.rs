@@ -95,10 +95,13 @@ async fn the_last_release_on_local_storage(site: &Site) {
     terminal.finish();
 }
 
-/// The first `bash` block under a heading of the page on upgrades.
+/// The first `bash` block under a heading of the pages on upgrades.
 fn documented(heading: &str) -> &'static str {
-    let page = include_str!("../../../docs/operations/upgrade.md");
-    let section = page.split_once(&format!("# {heading}\n")).expect(heading).1;
+    let text = concat!(
+        include_str!("../../../docs/operations/upgrade.md"),
+        include_str!("../../../docs/reference/older-releases.md"),
+    );
+    let section = text.split_once(&format!("# {heading}\n")).expect(heading).1;
     section
         .split_once("```bash\n")
         .and_then(|(_, rest)| rest.split("```").next())

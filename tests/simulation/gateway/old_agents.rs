@@ -32,7 +32,7 @@ fn fail_over_after(event: fn(&mut World), release: Release) -> (bool, bool) {
     (!usage.exempted.is_empty(), usage.exempted_reuses > 0)
 }
 
-/// The limit that docs/reference/egress-gateway.md states.
+/// The limit that docs/reference/older-releases.md states.
 #[test]
 fn one_failover_reuses_the_ports_of_an_old_agent_whose_lease_had_expired() {
     assert_eq!(fail_over_after(expire_lease, Release::Third), (true, true));
