@@ -250,7 +250,11 @@ pub async fn fetch_and_print(
         Err(not_found) => return Err(not_found.into()),
     };
     let may_be_hosted = |it: &v1::Explanation| {
-        it.kind == "Egress" || (it.kind == "Address" && it.text.contains("Egress"))
+        it.kind == "Egress"
+            || (it.kind == "Address"
+                && ["Egress", "floating IP"]
+                    .iter()
+                    .any(|word| it.text.contains(word)))
     };
     if found.iter().any(may_be_hosted)
         && let Some(described) = gateway::fetch_live_state(arguments, &client, reading).await

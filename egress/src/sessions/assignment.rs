@@ -55,6 +55,28 @@ impl Decisions {
     }
 }
 
+/// A floating IP has no other Node to go to, so its state says what becomes of the Pod's traffic.
+fn check_floating_host<'a>(
+    node: &Name,
+    agent: Option<&'a Agent>,
+) -> Result<&'a Agent, AddressState> {
+    match agent {
+        Some(agent) if agent.ignores_floating_ips => Err(AddressState::Blocked(format!(
+            "the agent on Node {node} is too old for floating IPs, or runs with --egress-cilium, \
+             so the Pod's outbound traffic may leak under another source"
+        ))),
+        Some(agent) if agent.may_host_ips() => Ok(agent),
+        Some(Agent { error, .. }) if !error.is_empty() => Err(AddressState::Blocked(format!(
+            "the agent on Node {node} has withdrawn: {error}"
+        ))),
+        _ => {
+            let why = "no agent is connected there, so the Pod's outbound traffic may leak with \
+                       the Node's IP";
+            Err(AddressState::Waiting(node.clone(), why.to_owned()))
+        }
+    }
+}
+
 impl Sessions {
     /// Assigns the egress IPs to the agents. Returns the state of each.
     pub fn assign_ips(&mut self, placements: &Placements, now: Instant) -> Vec<AddressState> {
@@ -431,14 +453,9 @@ impl Sessions {
                 Some(agent) if agent.ignores_vlans && item.assignment.vlan != 0 => Err(
                     AddressState::Blocked(format!("Node {node} cannot tag its frames")),
                 ),
-                Some(agent) if agent.ignores_floating_ips && item.is_floating() => Err(AddressState::Blocked(format!(
-                    "the agent on Node {node} is too old for floating IPs, or runs with --egress-cilium, so the Pod's \
-                     outbound traffic may leak under another source"
-))),
-Some(agent) if agent.may_host_ips() => Ok((node, agent)),
-                Some(agent) if item.is_floating() && !agent.error.is_empty() => Err(AddressState::Blocked(format!("the agent on Node {node} has withdrawn: {}", agent.error))),
-_ if item.is_floating() => Err(AddressState::Waiting(node.clone(), "no agent is connected there, so the Pod's outbound traffic may leak with the Node's IP".to_owned())),
-Some(agent) if agent.state() == Some(&SessionState::Vanished) => {
+                agent if item.is_floating() => Ok((node, check_floating_host(node, agent)?)),
+                Some(agent) if agent.may_host_ips() => Ok((node, agent)),
+                Some(agent) if agent.state() == Some(&SessionState::Vanished) => {
                     Err(AddressState::Blocked(format!(
                         "{address} stays on Node {node}, because many agents became unresponsive at once: if the Node has \
                      failed, run `holdfast drain {node}`"

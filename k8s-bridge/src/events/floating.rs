@@ -7,8 +7,9 @@ use holdfast_k8s_translate::split_pod_name;
 use holdfast_statemachine::Name;
 use parking_lot::Mutex;
 
-pub const UNSUPPORTED: &str = "holdfast.dev/floating-ip-pools changes no traffic yet: it needs mode standalone and cluster version 5. \
-    After an upgrade, `holdfast settings set --rules-hold 5` ends the rollback window";
+pub const UNSUPPORTED: &str = "holdfast.dev/floating-ip-pools changes no traffic yet: it needs mode \
+    standalone and cluster version 5. After an upgrade, `holdfast settings set --rules-hold 5` ends \
+    the rollback window; set the hold back to 0 afterwards";
 
 /// For each Pod, why its floating IPs do not work.
 #[derive(Debug, Default)]

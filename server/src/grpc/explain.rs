@@ -535,6 +535,8 @@ fn explain_node(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
             counted(attachments, "attachment", "attachments")
         );
     }
+    text.push_str(&describe_floating_ips(ledger, |ip| ip.pod.node == *name));
+
     Some(v1::Explanation {
         addresses,
         ..new_explanation("Node", name, text)

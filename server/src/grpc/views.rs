@@ -166,6 +166,19 @@ pub fn encode_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> 
         _ => None,
     };
     let placement = tables.placements().get(&address);
+    let uid = match &row.holder {
+        Holder::Pod { pod, .. } => Some(&pod.uid),
+        _ => bound
+            .as_ref()
+            .and_then(|ordinal| Some(&ordinal.pod.as_ref()?.pod.uid)),
+    };
+    let floating = uid
+        .filter(|_| row.holder.is_floating())
+        .and_then(|uid| tables.floating().get(uid));
+    let node = placement
+        .map(|row| &row.node)
+        .or(floating.map(|pod| &pod.node));
+
     v1::HeldAddress {
         address: address.to_string(),
         pool: row.pool.to_string(),
@@ -173,7 +186,7 @@ pub fn encode_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> 
         revision: row.stamp.revision,
         since: time(row.stamp.at),
         pod: bound.as_ref().and_then(bound_pod_name),
-        node: placement.map(|row| row.node.to_string()),
+        node: node.map(ToString::to_string),
         epoch: placement.map(|row| row.stamp.revision),
         pinned: placement.is_some_and(|row| row.pinned),
     }
