@@ -235,8 +235,12 @@ fn run_remaining_tests(sh: &Shell, tier: &Tier) -> Result<()> {
 /// Runs every step of the benchmark with 20 agents on the debug build. Its figures are not checked.
 fn smoke_test_fleet(sh: &Shell) -> Result<()> {
     FLEET.prepare(sh)?;
-    Ok(FLEET
-        .cargo_test(sh)
-        .args(["--", "--quick", "--alone", "--nodes=20"])
-        .run()?)
+    for case in [&["--alone"][..], &["--floating=20", "--outage=5"]] {
+        FLEET
+            .cargo_test(sh)
+            .args(["--", "--quick", "--nodes=20"])
+            .args(case)
+            .run()?;
+    }
+    Ok(())
 }
