@@ -651,4 +651,4 @@ events:
     type: Warning
     object: Namespace
     meaning: The cluster fails preflight for the controller's mode, so reconciliation is paused.
-    remedy: Run `holdfast preflight --kubernetes`, with `=antrea` in that mode, and apply its remedies.
+    remedy: Run `holdfast preflight --kubernetes`, with `--mode antrea` in that mode, and apply its remedies.

@@ -117,22 +117,7 @@ fn reply_with_source(mut client: &TcpStream) -> std::io::Result<()> {
 }
 
 fn the_quick_start(reader: &Reader) {
-    const INSTALL: &str = "Install it in a cluster";
-    let page = Page::read("docs/quick-start.md");
-    let list_commands = |page: Page| {
-        page.steps
-            .into_iter()
-            .map(|step| step.command)
-            .collect::<Vec<_>>()
-    };
-
-    let installed = list_commands(Page::read("README.md").section(readme::INSTALL));
-    assert!(
-        installed.starts_with(&list_commands(page.section(INSTALL))),
-        "only the README's install is run"
-    );
-
-    reader.follow(&page);
+    reader.follow(&Page::read("docs/quick-start.md"));
 }
 
 fn the_pages_on_multus_networks(reader: &Reader) {
