@@ -32,6 +32,8 @@ pub struct Float {
     pub node: Option<Name>,
     /// The addresses of its present sandbox.
     pub pod_ips: Vec<IpAddr>,
+    /// Any text that differs between its sandboxes.
+    pub sandbox: Option<Name>,
 }
 
 /// Where a Pod with floating IPs runs. The key is its UID.
@@ -46,6 +48,8 @@ pub struct FloatingRow {
     pub node: Name,
     /// The addresses of its present sandbox.
     pub pod_ips: Vec<IpAddr>,
+    /// Any text that differs between its sandboxes.
+    pub sandbox: Option<Name>,
     /// When it was first recorded on that Node.
     pub placed: Stamp,
     /// The revision of the last change.

@@ -10,7 +10,8 @@ use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{Refusal, addresses_were_chosen, drop_replaced_choices};
 use holdfast_k8s_translate::{self as translate, Accepted};
-use holdfast_statemachine::command::{Grant, LosePod, ObjectId, Owner, PodOwner};
+use holdfast_statemachine::command::{Grant, LosePod, ObjectId, Owner, StatefulSetId};
+use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::{Action, Name, Rejection, Source, rules};
 use jiff::Timestamp;
 use tracing::debug;
@@ -60,6 +61,18 @@ impl Desired {
 
 /// The number of objects between two yields to the runtime.
 const YIELD_EVERY: usize = 256;
+
+/// The ordinal to which an action binds a Pod.
+fn find_bound_ordinal(action: &Action) -> Option<&(StatefulSetId, u32)> {
+    match action {
+        Action::Grant(Grant {
+            owner: Owner::Pod(pod),
+            ..
+        })
+        | Action::Float(Float { pod, .. }) => pod.ordinal.as_ref(),
+        _ => None,
+    }
+}
 
 impl Reconciler {
     /// Returns the deleted Pods that may still run, which the ledger must record first, and the
@@ -182,15 +195,7 @@ impl Reconciler {
     /// the ledger's. If it were bound first, it would seem to use the address that its StatefulSet
     /// releases next.
     fn has_newer_template(&self, desired: &Desired) -> bool {
-        let Action::Grant(Grant {
-            owner:
-                Owner::Pod(PodOwner {
-                    ordinal: Some((id, ordinal)),
-                    ..
-                }),
-            ..
-        }) = &desired.action
-        else {
+        let Some((id, ordinal)) = find_bound_ordinal(&desired.action) else {
             return false;
         };
         let held = self
@@ -208,15 +213,7 @@ impl Reconciler {
     /// Whether a Pod must be proposed after its StatefulSet, whose command is waiting for a Pod
     /// lookup.
     pub(super) fn is_waiting_for_stateful_set(&self, desired: &Desired) -> bool {
-        let Action::Grant(Grant {
-            owner:
-                Owner::Pod(PodOwner {
-                    ordinal: Some((id, _)),
-                    ..
-                }),
-            ..
-        }) = &desired.action
-        else {
+        let Some((id, _)) = find_bound_ordinal(&desired.action) else {
             return false;
         };
         self.pod_checks.has_lookup(&Key::stateful_set(id)) && self.has_newer_template(desired)

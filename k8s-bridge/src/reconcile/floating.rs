@@ -5,7 +5,6 @@ use holdfast_k8s_objects::Object;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_translate::{floating, pod_is_gone};
-use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::{Action, Ledger};
 
 use super::reconciler::Reconciler;
@@ -34,15 +33,21 @@ impl Reconciler {
         }
 
         let namespace = self.objects.cache.namespace(&key.namespace);
-        let mut float: Float =
-            floating::translate_pod(pod, object, namespace.as_ref(), &*self.objects).ok()?;
+        let mut float = floating::translate_pod(pod, object, namespace.as_ref(), &*self.objects)
+            .unwrap_or_else(|_| floating::locate_pod(pod));
+        let held_pools: Vec<_> = self.ledger.read(|ledger| {
+            let held = ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid);
+            held.iter()
+                .filter_map(|address| Some(ledger.tables().grants().get(address)?.pool.name))
+                .collect()
+        });
+
+        // Its next sandbox must be recorded even if its request would be rejected by now.
+        if !held_pools.is_empty() {
+            float.addresses.clear();
+        }
         if float.pools.is_empty() {
-            float.pools = self.ledger.read(|ledger| {
-                let held = ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid);
-                held.iter()
-                    .filter_map(|address| Some(ledger.tables().grants().get(address)?.pool.name))
-                    .collect()
-            });
+            float.pools = held_pools;
         }
         (!float.pools.is_empty()).then_some(Action::Float(float))
     }

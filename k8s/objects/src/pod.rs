@@ -1,7 +1,7 @@
 //! `v1` Pod.
 
 use holdfast_statemachine::Name;
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 
 use super::ObjectMeta;
 use super::metadata::null_is_default;
@@ -48,35 +48,50 @@ pub struct PodSpec {
 
 /// `status` of a Pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "WrittenStatus")]
 pub struct PodStatus {
     /// `Pending`, `Running`, `Succeeded`, `Failed`, `Unknown`.
-    #[serde(default)]
     pub phase: Option<Name>,
     /// The addresses that it has, as the kubelet reports them.
-    #[serde(default, rename = "podIPs", deserialize_with = "null_is_default")]
     pub pod_ips: Vec<PodIp>,
     /// Whether its condition `PodReadyToStartContainers` is false.
-    #[serde(
-        default,
-        rename = "conditions",
-        deserialize_with = "read_sandbox_condition"
-    )]
     pub needs_sandbox: bool,
+    /// When that condition last changed, which tells two sandboxes with one address apart.
+    pub sandbox_changed_at: Option<Name>,
 }
 
-/// Reads the one condition that matters, so that changes of the others make no new version of a
-/// Pod.
-fn read_sandbox_condition<'de, D: Deserializer<'de>>(conditions: D) -> Result<bool, D::Error> {
-    #[derive(Deserialize)]
-    struct Condition {
-        r#type: Option<Name>,
-        status: Option<Name>,
+#[derive(Deserialize)]
+struct WrittenStatus {
+    phase: Option<Name>,
+    #[serde(default, rename = "podIPs", deserialize_with = "null_is_default")]
+    pod_ips: Vec<PodIp>,
+    #[serde(default, deserialize_with = "null_is_default")]
+    conditions: Vec<WrittenCondition>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct WrittenCondition {
+    r#type: Option<Name>,
+    status: Option<Name>,
+    last_transition_time: Option<Name>,
+}
+
+/// Keeps the one condition that matters, so that changes of the others make no new version of a Pod.
+impl From<WrittenStatus> for PodStatus {
+    fn from(written: WrittenStatus) -> PodStatus {
+        let sandbox = written
+            .conditions
+            .into_iter()
+            .find(|condition| condition.r#type.as_deref() == Some("PodReadyToStartContainers"))
+            .unwrap_or_default();
+        PodStatus {
+            phase: written.phase,
+            pod_ips: written.pod_ips,
+            needs_sandbox: sandbox.status.as_deref() == Some("False"),
+            sandbox_changed_at: sandbox.last_transition_time,
+        }
     }
-    let conditions: Vec<Condition> = null_is_default(conditions)?;
-    let sandbox = conditions
-        .iter()
-        .find(|it| it.r#type.as_deref() == Some("PodReadyToStartContainers"));
-    Ok(sandbox.is_some_and(|it| it.status.as_deref() == Some("False")))
 }
 
 /// One item of `status.podIPs`.

@@ -33,6 +33,27 @@ pub fn is_requested(pod: &Pod) -> bool {
         && !is_gone(pod)
 }
 
+/// The part of a Pod's command that says where it runs.
+pub fn locate_pod(pod: &Pod) -> Float {
+    let mut float = Float::default();
+    float.pod = PodOwner {
+        namespace: pod.metadata.namespace(),
+        name: pod.metadata.name.clone(),
+        uid: uid(Kind::Pod, &pod.metadata),
+        ..PodOwner::default()
+    };
+    float.node = pod.spec.node_name.clone().filter(|node| !node.is_empty());
+
+    if !pod.status.needs_sandbox {
+        let listed = pod.status.pod_ips.iter();
+        float.pod_ips = listed
+            .filter_map(|item| address::parse(&item.ip).ok())
+            .collect();
+        float.sandbox.clone_from(&pod.status.sandbox_changed_at);
+    }
+    float
+}
+
 /// The command for a Pod. It names no pool if the Pod asks for none.
 pub fn translate_pod(
     pod: &Pod,
@@ -45,7 +66,7 @@ pub fn translate_pod(
     let mut diagnostics = Diagnostics::new(object.reference());
     let ordinal = find_ordinal(metadata).or_else(|| find_ordinal_of_orphan(metadata, lookup));
 
-    let mut float = Float::default();
+    let mut float = locate_pod(pod);
     float.pools = diagnostics
         .parse_or_last_accepted("metadata", all, FLOATING_POOLS, parse_pools, None)
         .unwrap_or_default();
@@ -69,32 +90,10 @@ pub fn translate_pod(
         float.identity = check_identity(metadata, &mut diagnostics);
     }
 
-    float.node = pod.spec.node_name.clone().filter(|node| !node.is_empty());
-    let shown = pod
-        .status
-        .pod_ips
-        .iter()
-        .filter(|_| !pod.status.needs_sandbox);
-    float.pod_ips = shown
-        .filter_map(|shown| address::parse(&shown.ip).ok())
-        .collect();
-    float.pod = PodOwner {
-        namespace: metadata.namespace(),
-        name: metadata.name.clone(),
-        uid: uid(Kind::Pod, metadata),
-        ordinal: ordinal.map(|(name, ordinal)| {
-            (
-                StatefulSetId {
-                    namespace: metadata.namespace(),
-                    name,
-                }
-                .on_network(LABEL),
-                ordinal,
-            )
-        }),
-        namespace_labels: namespace::labels(&metadata.namespace(), within),
-        ..PodOwner::default()
-    };
+    let namespace = metadata.namespace();
+    float.pod.namespace_labels = namespace::labels(&namespace, within);
+    float.pod.ordinal = ordinal
+        .map(|(name, ordinal)| (StatefulSetId { namespace, name }.on_network(LABEL), ordinal));
     diagnostics.finish(None).map(|_| float)
 }
 

@@ -165,7 +165,7 @@ impl Ledger {
             .floating()
             .get(&uid)
             .filter(|row| row.node == *node);
-        if old.is_some_and(|row| row.pod_ips == float.pod_ips) {
+        if old.is_some_and(|row| row.pod_ips == float.pod_ips && row.sandbox == float.sandbox) {
             return;
         }
 
@@ -178,6 +178,7 @@ impl Ledger {
                 name,
                 node: node.clone(),
                 pod_ips: float.pod_ips.clone(),
+                sandbox: float.sandbox.clone(),
                 placed: placed.unwrap_or(stamp),
                 changed: stamp.revision,
             },

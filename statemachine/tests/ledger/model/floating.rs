@@ -65,11 +65,9 @@ impl Model {
         }
 
         let mut row = self.floating.get(&pod.uid).cloned().unwrap_or_default();
-        if let Some(node) = float
-            .node
-            .clone()
-            .filter(|node| (node, &float.pod_ips) != (&row.node, &row.pod_ips))
-        {
+        if let Some(node) = float.node.clone().filter(|node| {
+            (node, &float.pod_ips, &float.sandbox) != (&row.node, &row.pod_ips, &row.sandbox)
+        }) {
             let stamp = self.emit(Event::Put(ObjectId::Pod(
                 pod.namespace.clone(),
                 pod.name.clone(),
@@ -77,6 +75,7 @@ impl Model {
             row.namespace = pod.namespace.clone();
             row.name = pod.name.clone();
             row.pod_ips.clone_from(&float.pod_ips);
+            row.sandbox.clone_from(&float.sandbox);
             row.changed = self.clock.revision;
             if std::mem::replace(&mut row.node, node) != row.node {
                 row.placed = stamp;

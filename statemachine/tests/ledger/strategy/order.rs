@@ -98,13 +98,14 @@ fn floating_pods() -> BoxedStrategy<Vec<Action>> {
         select(&["s-0", "s-1", "pg1", "pg2"][..]),
         1..3_u8,
         select(&["node3", "node4"][..]),
-        0..3_u8,
+        0..4_u8,
     )
         .prop_map(|(pod, generation, node, step)| {
             let mut float = float(pod, &format!("{pod}.{generation}"), node);
             float
                 .pod_ips
-                .extend((step == 1).then_some(std::net::IpAddr::from([10, 9, 0, 1])));
+                .extend((step % 2 == 1).then_some(std::net::IpAddr::from([10, 9, 0, 1])));
+            float.sandbox = (step == 3).then(|| name("next"));
             let release = ReleaseGrant {
                 owner: OwnerRef::Pod(name("n"), name(pod)),
                 uid: float.pod.uid.clone(),
