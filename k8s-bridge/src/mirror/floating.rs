@@ -96,6 +96,19 @@ impl FloatingWriter {
             return;
         };
 
+        // A new leader knows nothing until the agents have reported.
+        let owner = name_floating_owner(&key.namespace, &key.name);
+        if self
+            .gateway
+            .as_ref()
+            .is_some_and(|gateway| gateway.realised(&owner).is_none())
+        {
+            self.queues
+                .floating
+                .add_after(key.clone(), RECHECK_INTERVAL);
+            return self.write_annotation(key, live, pod, &addresses).await;
+        }
+
         let state = self
             .check_grant(&key, live, pod, &addresses)
             .and_then(|()| self.check_hosting(&key, pod, &addresses, progress.bypass.as_deref()));

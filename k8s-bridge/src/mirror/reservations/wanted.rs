@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
     Refusal, ReservationStatus, Times, cut_message, refuse, reservation_status, time_of,
 };
+use holdfast_k8s_translate::floating;
 use holdfast_k8s_translate::{ObjectLookup, served_networks};
 use holdfast_statemachine::command::{ObjectId, Retention, StatefulSetId};
+use holdfast_statemachine::floating::LABEL;
 use holdfast_statemachine::row::ReservationRow;
 use holdfast_statemachine::{Ledger as Rows, Millis, Mode, Name, PoolId, Revision, Source};
 use jiff::Timestamp;
@@ -40,9 +42,32 @@ pub struct DesiredReservation {
 }
 
 /// It is not known yet whether the pool's status lists the StatefulSet's addresses for Antrea's
-/// agents.
+/// agents, or whether its floating IPs are hosted.
 #[derive(Debug)]
 pub struct ListingUnknown;
+
+/// Until each Pod is checked, the condition `Hosted` of the previous leader must stay.
+fn has_unchecked_floating_pod(
+    ledger: &TermLedger,
+    feedback: &Feedback,
+    objects: &Objects,
+    set: &StatefulSetId,
+) -> bool {
+    let ordinals = ledger.read(|rows| {
+        let spec = rows
+            .tables()
+            .reservations()
+            .get(&set.on_network(LABEL))?
+            .spec
+            .as_ref()?;
+        Some(spec.start..spec.start.saturating_add(spec.replicas))
+    });
+    ordinals.into_iter().flatten().any(|ordinal| {
+        let key = Key::pod(&set.namespace, &set.pod_name(ordinal));
+        !feedback.floating.contains(&key)
+            && matches!(objects.cache.object(&key), Some(Object::Pod(pod)) if floating::is_requested(&pod))
+    })
+}
 
 /// The Reservation that a StatefulSet should have. `None` if it should have none.
 pub fn build_desired_reservation(
@@ -131,6 +156,9 @@ pub fn build_desired_reservation(
                 ListingState::NotCompared => return Err(ListingUnknown),
             }
         }
+    }
+    if has_unchecked_floating_pod(ledger, feedback, objects, &id) {
+        return Err(ListingUnknown);
     }
     status.put_hosted(&feedback.floating.list_for_set(key), times.now);
     let mut status = serde_json::to_value(status)
