@@ -419,7 +419,7 @@ pub fn sweep_inbound(
         let target = plan.floating.targets.get(&address);
         let may_be_stale = match before {
             Some(before) => before.targets.get(&address) != target,
-            None => fenced.contains(address) && (target.is_some() || it.server.ip() != address),
+            None => target.is_some() || (fenced.contains(address) && it.server.ip() != address),
         };
         may_be_stale && target != Some(&it.server.ip())
     })?;

@@ -38,7 +38,7 @@ pub struct Forwarder {
     /// Whether the last pass got through its sweep, which leaves no entry of a pool's other IPs.
     is_swept: bool,
     holds: Holds,
-    /// As of the last sweep. `None` before the first.
+    /// As of the last sweep. `None` if any connection to a floating IP may be stale.
     floating: Option<FloatingPlan>,
     monitor: TargetSender,
     full_blocks: BTreeSet<FullBlock>,
@@ -92,6 +92,13 @@ impl Forwarder {
     pub fn remove_leftovers(&mut self, netfilter: &Netlink, plan: &Plan) -> io::Result<()> {
         let carried: BTreeSet<IpAddr> = plan.exits.keys().copied().collect();
         let mut arriving = &carried - &self.carried;
+        if arriving
+            .iter()
+            .any(|address| plan.floating.local.contains_key(address))
+        {
+            // Until now, this Node's own connections to such an IP got no DNAT.
+            self.floating = None;
+        }
         if std::mem::take(&mut self.is_swept) {
             // A failover does not wait for a listing that would find nothing.
             let fenced = LazyCell::new(|| plan.fenced_networks());
@@ -191,6 +198,7 @@ impl Forwarder {
     /// Call after the tables were repaired, because any Pod may then have connections with a wrong
     /// source.
     pub fn request_full_sweep(&mut self) {
+        self.floating = None;
         self.sweeper.request_full_sweep();
     }
 

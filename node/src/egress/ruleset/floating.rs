@@ -110,10 +110,20 @@ impl Plan<'_> {
         // On the client's Node, so that the CNI does not masquerade it, and policies see both Pods.
         let of_pods =
             for_both_families(|rule| rule.in_set(Source, "cluster").dnat_by_map(FLOATING));
+        // That set also has the hosts of `--egress-except`, which must come by the IP's own Node.
+        let from_outside = self
+            .uplinks
+            .iter()
+            .filter(|(link, _)| self.network.links[*link].kind != "bridge")
+            .map(|(_, name)| Rule::any().iifname(name).accept());
         table.add_chain(
             "floating-in",
             Some(Hook::Dnat(PreRouting, PRIORITY)),
-            [hosted.clone(), of_pods].concat(),
+            hosted
+                .clone()
+                .into_iter()
+                .chain(from_outside)
+                .chain(of_pods),
         );
         table.add_chain("floating-out", Some(Hook::Dnat(LocalOut, PRIORITY)), hosted);
 

@@ -4,11 +4,10 @@ use std::net::{IpAddr, UdpSocket};
 use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_e2e::harness::Kind;
-use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::floating::{
     FLOATING, HOMES, create_set, expect_inbound, expect_reason, expect_working, list_inbound,
-    open_pools, schedule_ordinal, schedule_pod, start_ordinal,
+    open_pools, read_hosted, schedule_ordinal, schedule_pod, start_ordinal,
 };
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::Host::{self, Neighbour, Node, Outside, Pod};
@@ -17,6 +16,7 @@ use holdfast_e2e::lab::objects::{POOLS, condition, denies};
 use holdfast_e2e::lab::route::{PORT, Route, expect_sources};
 use holdfast_e2e::lab::verdict::verdict;
 use holdfast_e2e::lab::wait::until;
+use holdfast_e2e::lab::{Lab, racks};
 use serde_json::json;
 
 pub fn every_path_has_the_documented_source(lab: &mut Lab) {
@@ -62,6 +62,73 @@ pub fn every_path_has_the_documented_source(lab: &mut Lab) {
     }
 }
 
+pub fn it_follows_its_pod_by_bgp(lab: &mut Lab) {
+    racks::build_with_speakers(lab);
+    create_set(lab);
+    for (home, node) in HOMES.into_iter().zip([1, 2]) {
+        start_ordinal(lab, home);
+        expect_working(lab, home);
+        assert_eq!(racks::has_routes(node, FLOATING), [true; 2]);
+
+        lab.objects.delete(Kind::Pod, "db-0");
+        until(
+            "the routes are withdrawn",
+            || racks::has_routes(node, FLOATING),
+            |routes| *routes == [false; 2],
+        );
+    }
+}
+
+/// The Nodes' own router has no way to these partners.
+pub fn both_directions_use_the_gateway_of_its_pool(lab: &mut Lab) {
+    let home = HOMES[1];
+    let sites = [
+        ("apart-four", "172.30.0.10", "172.30.0.1", 24, "192.0.2.1"),
+        ("apart-six", "fd30::10", "fd30::1", 64, "2001:db8:1::1"),
+    ];
+    for (pool, address, gateway, length, _) in sites {
+        let subnet = json!({"gateway": gateway, "prefixLength": length});
+        let opt_in = json!({"metadata": {"annotations": {"holdfast.dev/floating": "true"}}});
+        lab.objects
+            .create_pool(pool, address, address, Some(subnet));
+        lab.objects.patch(Kind::ExternalIpPool, pool, &opt_in);
+    }
+
+    let annotations = json!({"holdfast.dev/floating-ip-pools": "apart-four,apart-six"});
+    lab.objects.delete(Kind::Pod, &home.to_string());
+    schedule_pod(
+        lab,
+        home,
+        json!({"name": "lone", "annotations": annotations}),
+    );
+    lab.objects.report_addresses("lone", &home.addresses());
+
+    for (family, (_, address, _, _, partner)) in sites.into_iter().enumerate() {
+        Route::to(home, Neighbour, ip(partner)).expect_source(ip(address));
+        lab.change(
+            Neighbour,
+            &format!("ip route add {address} dev eth0 src {partner}"),
+            &format!("ip route delete {address}"),
+        );
+        Route::new(Neighbour, home, family)
+            .dialling(ip(address), PORT)
+            .expect_source(ip(partner));
+    }
+}
+
+pub fn a_bridged_pod_may_have_one(lab: &mut Lab) {
+    create_set(lab);
+    for home in [Pod(4, 'b'), Pod(3, 'b')] {
+        lab.objects.delete(Kind::Pod, &home.to_string());
+    }
+    start_ordinal(lab, Pod(4, 'b'));
+    expect_working(lab, Pod(4, 'b'));
+
+    lab.objects.delete(Kind::Pod, "db-0");
+    start_ordinal(lab, Pod(3, 'b'));
+    expect_reason(lab, "bridge-nf-call-iptables");
+}
+
 pub fn streams_follow_a_pod_that_moves_or_is_recreated(lab: &mut Lab) {
     create_set(lab);
     lab.objects.delete(Kind::Pod, "pod2a");
@@ -77,6 +144,8 @@ pub fn streams_follow_a_pod_that_moves_or_is_recreated(lab: &mut Lab) {
         (Outside, V6),
         (Pod(1, 'a'), V4),
         (Pod(1, 'a'), V6),
+        (Node(2), V4),
+        (Node(2), V6),
     ]
     .map(|(client, family)| (bind(client, family, 5_060), family));
 
@@ -86,12 +155,17 @@ pub fn streams_follow_a_pod_that_moves_or_is_recreated(lab: &mut Lab) {
         for (client, family) in &streams {
             let server = bind(home, *family, 5_060);
             let exchange = || {
-                drop(client.send_to(b"x", (FLOATING[*family], 5_060)));
-                server.recv_from(&mut [0]).ok()
+                for (sender, family) in &streams {
+                    drop(sender.send_to(b"x", (FLOATING[*family], 5_060)));
+                }
+                let mut received = std::iter::from_fn(|| server.recv_from(&mut [0]).ok());
+                received.any(|(_, source)| client.local_addr().is_ok_and(|own| own == source))
             };
-            until("the stream arrives", exchange, |it| {
-                *it == client.local_addr().ok().map(|source| (1, source))
-            });
+            until(
+                &format!("{client:?} reaches {home}"),
+                exchange,
+                |has_arrived| *has_arrived,
+            );
         }
         expect_inbound(Outside, home, Outside.addresses());
 
@@ -137,10 +211,13 @@ pub fn maintenance_loses_no_packet_and_a_crash_no_connection(lab: &mut Lab) {
         |all| all.len() >= 3,
     );
     lab.agent(2).expect_renewals(2);
+    let hosted = read_hosted(lab);
     lab.replicas.kill_all();
     lab.observer.watch_for(Duration::from_secs(5));
     lab.revive();
+    lab.agent(2).expect_renewals(4);
     flows.expect_no_loss();
+    assert_eq!(read_hosted(lab), hosted);
 
     lab.agent(2).kill();
     expect_reason(lab, "no agent is connected");
@@ -215,6 +292,19 @@ pub fn it_opens_no_port_of_a_node_nor_of_the_next_pod(lab: &mut Lab) {
         lab.agent(2).terminate();
         lab.revive();
     }
+
+    // The kubelet says that the interface is that of the same Pod's next sandbox.
+    lab.start_api_server();
+    let sandbox = json!({
+        "type": "PodReadyToStartContainers",
+        "status": "True",
+        "lastTransitionTime": "2030-01-01T00:00:00Z",
+    });
+    let patch = json!({"status": {"conditions": [sandbox]}}).to_string();
+    lab.control_plane
+        .kubectl(&["patch", "pod", "db-0", "--subresource=status", "-p", &patch])
+        .expect(0);
+    expect_working(lab, home);
 }
 
 pub fn a_pod_that_cannot_have_it_is_told_and_sends_nothing(lab: &mut Lab) {
