@@ -18,6 +18,7 @@ pub struct Metrics {
     pub(crate) discarded_connections: Counter,
     sessions: Labelled<Gauge>,
     addresses: Labelled<Gauge>,
+    floating_ips: Labelled<Gauge>,
     bgp_peers: Labelled<Gauge>,
     faults: Family<[(&'static str, String); 1], Gauge>,
 }
@@ -34,12 +35,14 @@ impl Default for Metrics {
             discarded_connections: Counter::default(),
             sessions: Family::default(),
             addresses: Family::default(),
+            floating_ips: Family::default(),
             bgp_peers: Family::default(),
             faults: Family::default(),
         };
 
         metrics.set_fault_gauges(&[]);
         metrics.set_state_gauges(&[], &[]);
+        metrics.set_floating_gauges(&[]);
         metrics.set_bgp_peer_gauges(0, 0);
         metrics
     }
@@ -56,6 +59,11 @@ impl Metrics {
             "gateway_addresses",
             "Egress IPs by state",
             self.addresses.clone(),
+        );
+        registry.register(
+            "gateway_floating_ips",
+            "Floating IPs of scheduled Pods by state",
+            self.floating_ips.clone(),
         );
         registry.register(
             "gateway_renewals",
@@ -111,23 +119,30 @@ impl Metrics {
 
     /// Sets the gauges, from the state of each session and of each address.
     pub fn set_state_gauges(&self, sessions: &[&str], addresses: &[&str]) {
-        for (gauges, states, all) in [
-            (
-                &self.sessions,
-                ["active", "withdrawn", "restarting", "vanished"],
-                sessions,
-            ),
-            (
-                &self.addresses,
-                ["realised", "unplaced", "pending", "blocked"],
-                addresses,
-            ),
-        ] {
-            for state in states {
-                gauges
-                    .get_or_create(&[("state", state)])
-                    .set(all.iter().map(|it| i64::from(*it == state)).sum());
-            }
-        }
+        count_states(
+            &self.sessions,
+            &["active", "withdrawn", "restarting", "vanished"],
+            sessions,
+        );
+        count_states(
+            &self.addresses,
+            &["realised", "unplaced", "pending", "blocked"],
+            addresses,
+        );
+    }
+
+    pub(super) fn set_floating_gauges(&self, addresses: &[&str]) {
+        count_states(
+            &self.floating_ips,
+            &["realised", "pending", "blocked"],
+            addresses,
+        );
+    }
+}
+
+fn count_states(gauges: &Labelled<Gauge>, states: &[&'static str], all: &[&str]) {
+    for state in states {
+        let count = all.iter().map(|other| i64::from(other == state)).sum();
+        gauges.get_or_create(&[("state", *state)]).set(count);
     }
 }

@@ -108,10 +108,11 @@ impl AddressStates {
             .filter_map(Agent::state)
             .map(SessionState::name)
             .collect();
-        metrics.set_state_gauges(
-            &of_sessions,
-            &states.iter().map(name_gauge).collect::<Vec<_>>(),
-        );
+        // A tenant can block a floating IP, which must not fire the alerts of egress IPs.
+        let gauges: Vec<_> = states.iter().map(name_gauge).collect();
+        let (of_egresses, floating) = gauges.split_at(placements.list_egress_ips().count());
+        metrics.set_state_gauges(&of_sessions, of_egresses);
+        metrics.set_floating_gauges(floating);
 
         let withdrawn: Vec<_> = sessions
             .agents
@@ -143,8 +144,11 @@ impl AddressStates {
         }
 
         metrics.set_fault_gauges(
-            &all.values()
-                .filter_map(|it| Some(it.faults.first()?.0))
+            &placements
+                .list_egress_ips()
+                .filter_map(|item| {
+                    Some(all[&(item.egress.clone(), item.address)].faults.first()?.0)
+                })
                 .collect::<Vec<_>>(),
         );
         let realised = self

@@ -291,6 +291,7 @@ impl Term {
         gateway.set_failover_blocker(None);
         gateway.count(&[], &[]);
         gateway.metrics.set_fault_gauges(&[]);
+        gateway.metrics.set_floating_gauges(&[]);
     }
 
     fn start_coordinator(&self) -> Coordinator {

@@ -659,6 +659,10 @@
       help: Egress IPs by state (realised means configured on a Node)
       labels: {state: [realised, unplaced, pending, blocked]}
       panel: Egress IPs by state
+    - name: gateway_floating_ips
+      help: Floating IPs of scheduled Pods by state (blocked includes Pods without a sandbox)
+      labels: {state: [realised, pending, blocked]}
+      panel: Floating IPs by state
     - name: gateway_renewals_total
       help: Agent leases renewed by this replica
       panel: Lease renewals
