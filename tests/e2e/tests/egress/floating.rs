@@ -19,6 +19,8 @@ use holdfast_e2e::lab::wait::until;
 use holdfast_e2e::lab::{Lab, racks};
 use serde_json::json;
 
+use crate::parties::add_rule;
+
 pub fn every_path_has_the_documented_source(lab: &mut Lab) {
     create_set(lab);
     for home in HOMES {
@@ -127,6 +129,36 @@ pub fn a_bridged_pod_may_have_one(lab: &mut Lab) {
     lab.objects.delete(Kind::Pod, "db-0");
     start_ordinal(lab, Pod(3, 'b'));
     expect_reason(lab, "bridge-nf-call-iptables");
+}
+
+/// A policy engine filters in the forward hook, on the client's Node and on the server's.
+pub fn the_forward_hook_sees_the_real_client_and_the_pods_own_ip(lab: &mut Lab) {
+    let home = HOMES[1];
+    create_set(lab);
+    start_ordinal(lab, home);
+    expect_working(lab, home);
+
+    for (node, client) in [
+        (1, Pod(1, 'a')),
+        (2, Pod(1, 'a')),
+        (2, Pod(2, 'a')),
+        (2, Outside),
+    ] {
+        for (family, keyword) in [(V4, "ip"), (V6, "ip6")] {
+            let [from, to] = [client, home].map(|host| host.addresses()[family]);
+            let route = list_inbound(client, home)[family];
+            route.expect_source(from);
+            add_rule(
+                lab,
+                Node(node),
+                "inet engine",
+                "filter hook forward priority 0",
+                &format!("{keyword} saddr {from} {keyword} daddr {to} drop"),
+            );
+            route.expect_dropped();
+            lab.undo_last_change();
+        }
+    }
 }
 
 pub fn streams_follow_a_pod_that_moves_or_is_recreated(lab: &mut Lab) {

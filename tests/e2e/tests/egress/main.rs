@@ -175,6 +175,7 @@ const FLOATING: &[Case<Lab>] = &[
     case!(floating::it_follows_its_pod_by_bgp),
     case!(floating::both_directions_use_the_gateway_of_its_pool),
     case!(floating::a_bridged_pod_may_have_one),
+    case!(floating::the_forward_hook_sees_the_real_client_and_the_pods_own_ip),
     case!(floating::streams_follow_a_pod_that_moves_or_is_recreated),
     case!(floating::maintenance_loses_no_packet_and_a_crash_no_connection),
     case!(floating::a_partition_and_a_forced_deletion_move_it_without_an_operator),
