@@ -125,6 +125,33 @@ pub(super) fn parse_template(
     pools.unwrap_or_default()
 }
 
+/// Takes the floating IPs out of a StatefulSet's fixed addresses. Returns them with their pools.
+pub(super) fn split_request(
+    pools: Vec<Name>,
+    fixed: &mut Vec<IpAddr>,
+    has_no_other_pools: bool,
+    accepted: Option<&ReserveSpec>,
+    lookup: &dyn ObjectLookup,
+) -> Option<(Vec<Name>, Vec<IpAddr>)> {
+    let is_missing = |name: &Name| {
+        lookup
+            .object(&Key::cluster(Kind::ExternalIpPool, name.clone()))
+            .is_none()
+    };
+    if !has_no_other_pools && !fixed.is_empty() && pools.iter().any(is_missing) {
+        // Only the pool's ranges can tell, and a Pod would keep an IP that a wrong guess gives it.
+        let accepted = accepted?;
+        fixed.retain(|address| !accepted.fixed.contains(address));
+        return Some((accepted.pools.clone(), accepted.fixed.clone()));
+    }
+
+    let is_known = |address: IpAddr| {
+        has_no_other_pools || accepted.is_some_and(|spec| spec.fixed.contains(&address))
+    };
+    let floating = take_fixed(fixed, &pools, is_known, lookup);
+    (!pools.is_empty()).then_some((pools, floating))
+}
+
 /// Removes the floating IPs from a Pod's fixed addresses, because no interface may get them.
 pub(super) fn drop_from_fixed(
     fixed: &mut Vec<IpAddr>,
@@ -139,7 +166,7 @@ pub(super) fn drop_from_fixed(
 
 /// Removes the fixed addresses that are meant as floating IPs: those that these pools contain,
 /// and those that the caller knows to be.
-pub(super) fn take_fixed(
+fn take_fixed(
     fixed: &mut Vec<IpAddr>,
     pools: &[Name],
     is_known: impl Fn(IpAddr) -> bool,

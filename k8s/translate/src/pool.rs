@@ -38,8 +38,8 @@ pub(super) fn translate_ip_pool(
     }
 }
 
-/// Parses the Namespace selector and the quota. Egresses are cluster-scoped, so an ExternalIPPool
-/// has no tenants.
+/// Parses the Namespace selector and the quota. Egresses are cluster-scoped, so on an
+/// ExternalIPPool they limit only floating IPs.
 pub(super) fn parse_tenants(
     metadata: &ObjectMeta,
     accepted: Option<Tenants>,

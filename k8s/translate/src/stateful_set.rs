@@ -110,17 +110,17 @@ pub(super) fn translate_stateful_set(
     let floating_spec = was_floating.and_then(|(_, row)| row.spec.as_ref());
     let floating_pools = floating::parse_template(set, floating_spec, diagnostics);
     let has_no_others = pools.is_empty() && layout.networks.is_empty() && !layout.is_partial;
-    // A new leader may list the StatefulSets before the ExternalIPPools.
-    let is_known = |address: IpAddr| {
-        has_no_others || floating_spec.is_some_and(|spec| spec.fixed.contains(&address))
-    };
-    let floating_fixed = floating::take_fixed(&mut fixed, &floating_pools, is_known, lookup);
+    let floating = floating::split_request(
+        floating_pools,
+        &mut fixed,
+        has_no_others,
+        floating_spec,
+        lookup,
+    );
 
     let (own, mut networks) = split_by_network(&id, &layout, &fixed, accepted, lookup);
     networks.retain(|(of, _)| *of != floating_id);
-    networks.extend(
-        (!floating_pools.is_empty()).then_some((floating_id, (floating_pools, floating_fixed))),
-    );
+    networks.extend(floating.map(|request| (floating_id, request)));
     let left = accepted
         .networks
         .iter()

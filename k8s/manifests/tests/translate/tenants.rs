@@ -47,17 +47,14 @@ fn a_pool_whose_tenants_cannot_be_read_is_refused() {
 }
 
 #[test]
-fn egresses_belong_to_no_namespace() {
+fn an_external_pool_has_tenants_too() {
     let text = external_pool("ipRanges: [{cidr: 10.1.0.0/24}], nodeSelector: {}");
     let text = text.replace(
         "{name: p}",
         "{name: p, annotations: {holdfast.dev/quota: '2'}}",
     );
-    assert!(
-        warnings(&text)[0].contains("has no effect here: it applies only to IPPools"),
-        "{:?}",
-        warnings(&text)
-    );
+    assert_eq!(warnings(&text), [""; 0]);
+    assert_eq!(put_pool(&text).tenants.quota, Some(2));
 }
 
 #[test]
