@@ -5,7 +5,7 @@ use holdfast_k8s_objects::Object;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_translate::{floating, pod_is_gone};
-use holdfast_statemachine::{Action, Ledger};
+use holdfast_statemachine::{Action, Ledger, Name};
 
 use super::reconciler::Reconciler;
 use crate::events::floating::UNSUPPORTED;
@@ -50,6 +50,16 @@ impl Reconciler {
             float.pools = held_pools;
         }
         (!float.pools.is_empty()).then_some(Action::Float(float))
+    }
+
+    /// The lease fences such a Pod, so its release need not wait for the state of its Node.
+    pub(super) fn has_only_floating_ips(&self, pod: &Key, uid: &Name) -> bool {
+        self.ledger.read(|ledger| {
+            let floating = ledger.list_floating_ips_of(&pod.namespace, &pod.name, uid);
+            let mut all = ledger.addresses_of_pod(&pod.namespace, &pod.name, uid);
+            all.extend(ledger.granted_to_pod(&pod.namespace, &pod.name, uid));
+            !floating.is_empty() && all.iter().all(|address| floating.contains(address))
+        })
     }
 
     /// Warns of a floating reservation that the ledger cannot have yet. The StatefulSet's others go

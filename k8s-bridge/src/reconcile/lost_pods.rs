@@ -30,7 +30,8 @@ impl Reconciler {
         let uid = self
             .ledger
             .recorded_uid(&key.object().filter(|_| key.kind == Kind::Pod)?)
-            .filter(is_gone)?;
+            .filter(is_gone)
+            .filter(|uid| !self.has_only_floating_ips(key, uid))?;
         let Remains { node, grace } = self.objects.cache.pod_remains(key, &uid)?;
         // The ledger treats an unknown Node as deleted, and may not know this one yet.
         let node = node.filter(|node| {

@@ -112,7 +112,12 @@ async fn running_pods_have_their_floating_ips_when_adoption_ends() {
     for ledger in [backup, build_ledger(1)] {
         cluster.replace_ledger(ledger).await;
         cluster.run_for(TAKEOVER_SECONDS).await;
-        assert_eq!(read_ips(&cluster), before);
+        assert_eq!(
+            read_ips(&cluster),
+            before,
+            "{:?}",
+            cluster.list_warnings("bare")
+        );
         cluster.ledger.read(|ledger| {
             let ended = ledger.tables().adoption().unwrap().stamp.revision;
             for ip in ledger.list_floating_ips() {
