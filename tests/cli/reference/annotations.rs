@@ -103,7 +103,7 @@ pub const ALL: [Annotation; 31] = [
     },
     Annotation {
         name: annotations::FLOATING,
-        examples: &["true", "false"],
+        examples: &["true"],
         objects: "ExternalIPPool",
         text: "With `true`, tenants may take the pool's IPs as [floating IPs](../floating-ips.md).",
         default: "`false`",

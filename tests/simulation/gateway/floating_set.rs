@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use holdfast_k8s_selection::PodAddress;
+use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::{
     Contiguity, LosePod, OwnerRef, PodOwner, ReleaseGrant, Reserve, ReserveSpec, Retention,
     StatefulSetId,
 };
 use holdfast_statemachine::floating::{Float, LABEL};
-use holdfast_statemachine::{Action, Ledger, Name};
+use holdfast_statemachine::{Action, Adopt, Ledger, Name, PoolId};
 
 pub const NAMESPACE: &str = "default";
 
@@ -77,7 +78,12 @@ impl FloatingSet {
             return Vec::new();
         }
 
-        let mut actions = vec![Action::Reserve(build_reservation())];
+        let is_adopted = ledger.tables().adoption().is_some_and(|row| row.complete);
+        let mut actions = vec![if is_adopted {
+            Action::Reserve(build_reservation())
+        } else {
+            adopt_reservation()
+        }];
         for (uid, row) in ledger.tables().floating() {
             if self.pods.values().any(|pod| pod.uid == *uid) {
                 continue;
@@ -123,6 +129,26 @@ fn build_reservation() -> Reserve {
             namespace_labels: BTreeMap::new(),
         },
     }
+}
+
+/// The claims in the status of its Reservation.
+fn adopt_reservation() -> Action {
+    let Reserve { id, uid, .. } = build_reservation();
+    let claims = (0..FloatingSet::REPLICAS).map(|ordinal| AdoptItem::Address {
+        pool: PoolId {
+            kind: id.pool_kind(),
+            name: "lan".into(),
+        },
+        address: floating_ip(ordinal),
+        by: AdoptedBy::Ordinal {
+            id: id.clone(),
+            uid: uid.clone(),
+            ordinal: ordinal.into(),
+            pod: None,
+            pools: Vec::new(),
+        },
+    });
+    Action::Adopt(Adopt::Held(claims.collect()))
 }
 
 fn build_float(ordinal: u8, pod: &FloatingPod) -> Float {

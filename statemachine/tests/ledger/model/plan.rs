@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use holdfast_statemachine::PoolKind;
 use holdfast_statemachine::address::offset;
 use holdfast_statemachine::command::{Contiguity, ObjectId, ReserveSpec, Retention, StatefulSetId};
 use holdfast_statemachine::row::{Holder, Retained};
@@ -72,11 +71,15 @@ impl Model {
     }
 
     /// R5.10
-    pub(super) fn is_right(&self, spec: &ReserveSpec, ordinal: u32, address: IpAddr) -> bool {
+    pub(super) fn is_right(
+        &self,
+        id: &StatefulSetId,
+        spec: &ReserveSpec,
+        ordinal: u32,
+        address: IpAddr,
+    ) -> bool {
         let pool = &self.pool_of(address);
-        let named = spec.pools.contains(&pool.name)
-            && (pool.kind == PoolKind::ExternalIpPool)
-                == self.grants[&address].holder.is_floating();
+        let named = spec.pools_for(id).contains(pool);
         let fixed = fixed(spec, Family::of(address));
         let place = ordinal.wrapping_sub(spec.start) as usize;
         let as_fixed = fixed.is_empty()
@@ -94,13 +97,13 @@ impl Model {
         for ordinal in self.known_ordinals(id) {
             for family in Family::ALL {
                 let current = self.current(id, ordinal, family);
-                if current.is_some_and(|address| self.is_right(&spec, ordinal, address)) {
+                if current.is_some_and(|address| self.is_right(id, &spec, ordinal, address)) {
                     continue;
                 }
                 let former = self.former(id, ordinal, family);
                 if let Some(right) = former
                     .into_iter()
-                    .find(|address| self.is_right(&spec, ordinal, *address))
+                    .find(|address| self.is_right(id, &spec, ordinal, *address))
                 {
                     if !is_first && self.is_spent() {
                         return false;
@@ -262,7 +265,7 @@ impl Model {
     fn needs(&self, id: &StatefulSetId, spec: &ReserveSpec, ordinal: u32, family: Family) -> bool {
         !self
             .current(id, ordinal, family)
-            .is_some_and(|address| self.is_right(spec, ordinal, address))
+            .is_some_and(|address| self.is_right(id, spec, ordinal, address))
     }
 
     /// The closed addresses that ordinals in need get back: R5.30.
@@ -284,7 +287,7 @@ impl Model {
             if given
                 && is_first
                 && needs.contains(&ordinal)
-                && self.is_right(spec, ordinal, address)
+                && self.is_right(id, spec, ordinal, address)
             {
                 back.push((ordinal, address));
             }
@@ -332,7 +335,7 @@ impl Model {
         let pools: Vec<PoolId> = pools.iter().filter(is_open).cloned().collect();
         let owner = holder(id, 0, false);
         let mut right = self.current_addresses(id, family);
-        right.retain(|(ordinal, address)| self.is_right(spec, *ordinal, *address));
+        right.retain(|(ordinal, address)| self.is_right(id, spec, *ordinal, *address));
         right.extend(back);
         right.sort_unstable();
         if let Some(found) = self.find_behind(&right, needs, &owner)

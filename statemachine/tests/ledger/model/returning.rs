@@ -170,7 +170,7 @@ impl Model {
                 .current(id, ordinal, family)
                 .into_iter()
                 .chain(model.former(id, ordinal, family));
-            !held.any(|address| model.is_right(spec, ordinal, address))
+            !held.any(|address| model.is_right(id, spec, ordinal, address))
         };
         let follows_preferences = families.each_ref().map(|(family, pools, _)| {
             let needs = ordinals

@@ -67,7 +67,7 @@ fn a_floating_ip_follows_its_pod<M: Machine>() {
     fixture.reserve(SET, spec(2, &["x"]));
     assert!(fixture.addresses(SET).is_empty());
     fixture.act(put_floating_pool("1.1.1.1-1.1.1.9", true));
-    assert_eq!(fixture.addresses(SET), ["1.1.1.1", "1.1.1.2"]);
+    assert_eq!(fixture.addresses(SET), ["0 1.1.1.1", "1 1.1.1.2"]);
 
     fixture.act(Action::Float(float("s-0", "old", "a")));
     fixture.act(Action::Drain(Drain {
@@ -120,7 +120,7 @@ fn an_adoption_grants_only_a_requested_floating_ip<M: Machine>() {
 
     fixture.act(Action::Adopt(Adopt::End));
     fixture.reserve(SET, spec(2, &["x"]));
-    assert_eq!(fixture.addresses(SET), ["1.1.1.5", "1.1.1.6"]);
+    assert_eq!(fixture.addresses(SET), ["0 1.1.1.5", "1 1.1.1.6"]);
 }
 
 /// R29.8, R29.9
