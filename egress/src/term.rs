@@ -253,8 +253,11 @@ impl Term {
             );
             revision = newest;
             let queued = (0..requests.len()).map_while(|_| requests.try_recv().ok());
+            // A turn may visit every IP, so one update for each would fall behind a large rollout.
+            let pods = (0..updates.len()).map_while(|_| updates.try_recv().ok());
             for request in first
                 .into_iter()
+                .chain(pods.map(Input::Kubernetes).map(Request::Input))
                 .chain(queued)
                 .chain(changes.map(Request::Input))
             {
