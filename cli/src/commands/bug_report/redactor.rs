@@ -10,9 +10,12 @@ use serde_json::Value;
 const REDACTED: &str = "REDACTED";
 
 /// How the name of a credential ends. The name of its file, such as `--token-file`, does not.
-const NAME_END: &str = "(?i:token|password|passwd|passphrase|secret|credentials?|authorization|(?:[_-]|api|access|secret|private)key(?:_id)?)";
-/// A quoted value, whose quotes are escaped in a JSON log, or a word.
-const VALUE: &str = r#"(?:\\*"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|\S+)"#;
+const NAME_END: &str = "(?i:token|passwords?|passwd|passphrase|_pass|psk|secret|credentials?|authorization|(?:[_-]|api|access|auth|secret|private)key(?:_id|-data)?)";
+/// A quoted value, whose quotes are escaped in a JSON log, or a word. A structure such as
+/// `Some("a b")` may nest, so it takes the rest of the line.
+const VALUE: &str = r#"(?:\\*"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|[A-Za-z]*[(\[{].*|\S+)"#;
+/// Blanks, and the colour codes that a logger puts around a field's name.
+const GAP: &str = r"(?:[ \t]|\x1b\[[0-9;]*m)*";
 
 /// A shorter credential is not searched for elsewhere, because it would match ordinary text.
 const SEARCHED_LENGTH_MIN: usize = 6;
@@ -26,13 +29,13 @@ const KEPT_VARIABLES: [&str; 5] = [
     "AWS_ENDPOINT",
 ];
 /// In other annotations, kubectl and similar tools keep copies of the whole object.
-const KEPT_ANNOTATIONS: [&str; 3] = ["holdfast.dev/", "antrea.io/", "cni.cncf.io/"];
+const KEPT_ANNOTATIONS: [&str; 3] = [".holdfast.dev/", ".antrea.io/", ".cni.cncf.io/"];
 
 static CREDENTIAL_NAME: LazyLock<Regex> =
     LazyLock::new(|| compile_pattern(&format!("{NAME_END}$")));
 
 /// The forms of credentials, in the order in which they are replaced. The first group stays.
-static CREDENTIAL_FORMS: LazyLock<[Regex; 10]> = LazyLock::new(|| {
+static CREDENTIAL_FORMS: LazyLock<[Regex; 13]> = LazyLock::new(|| {
     [
         // A log may end, or begin, within a key.
         r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
@@ -47,11 +50,23 @@ static CREDENTIAL_FORMS: LazyLock<[Regex; 10]> = LazyLock::new(|| {
         r#"(://)[^\s"]*(?<after>@)"#,
         r#"(://[^\s"?]*\?)[^\s"]+"#,
         r#"((?i:bearer|basic) )[^\s"]{8,}"#,
-        format!(r#"({NAME_END}\\*["']?[ \t]*[=:][ \t]*){VALUE}"#).as_str(),
-        format!(r"(--[a-z-]*{NAME_END}[ \t]+){VALUE}").as_str(),
+        // The value of these HTTP headers has several words.
+        r"((?i:authorization|cookie): ).+",
+        // An error of S3 repeats the token that it refuses.
+        format!("(<[A-Za-z]*{NAME_END}(?:-[0-9]+)?>)[^<\n]+").as_str(),
+        // In JSON, such as a network's configuration, the value may be on the next line.
+        format!(r#"({NAME_END}"\s*:\s*\n\s*){VALUE}"#).as_str(),
+        format!(r#"({NAME_END}\\*["']?{GAP}[=:]{GAP}){VALUE}"#).as_str(),
+        // A flag in a command line, or in a printed list of arguments.
+        format!(r#"(--[a-z-]*{NAME_END}(?:[ \t]+|\\*["'], ?)){VALUE}"#).as_str(),
     ]
     .map(compile_pattern)
 });
+
+static URL_PASSWORD: LazyLock<Regex> =
+    LazyLock::new(|| compile_pattern(r#"://[^\s"/:]*:([^\s"/]+)@"#));
+static SCRIPT_CREDENTIAL: LazyLock<Regex> =
+    LazyLock::new(|| compile_pattern(&format!(r#"--[a-z-]*{NAME_END}[ =]["']?([^\s"';]+)"#)));
 
 fn compile_pattern(pattern: &str) -> Regex {
     Regex::new(pattern).expect("a valid pattern")
@@ -69,6 +84,12 @@ impl Redactor {
         let mut known = BTreeSet::new();
         for object in objects {
             find_credentials(object, &mut known);
+        }
+
+        // A log escapes the quotes and backslashes of a value.
+        for value in known.clone() {
+            let quoted = Value::String(value).to_string();
+            known.insert(quoted[1..quoted.len() - 1].to_owned());
         }
 
         // `$(NAME)` only refers to another variable.
@@ -149,6 +170,8 @@ fn redact_annotations(metadata: &mut Value) {
     };
 
     for (name, value) in annotations {
+        // With the dot, only the domain itself and its subdomains match.
+        let name = format!(".{name}");
         if !KEPT_ANNOTATIONS.iter().any(|domain| name.contains(*domain)) {
             *value = REDACTED.into();
         }
@@ -162,8 +185,20 @@ fn find_credentials(value: &Value, found: &mut BTreeSet<String>) {
         found.insert(text.trim().to_owned());
     }
 
+    // Only a container's arguments are scripts. In a message, an ordinary word follows a flag.
+    for field in ["command", "args"] {
+        let arguments = value[field].as_array().into_iter().flatten();
+        for script in arguments.filter_map(Value::as_str) {
+            let flags = SCRIPT_CREDENTIAL.captures_iter(script);
+            found.extend(flags.map(|flag| flag[1].to_owned()));
+        }
+    }
+
     match value {
         Value::String(word) => {
+            let urls = URL_PASSWORD.captures_iter(word);
+            found.extend(urls.map(|url| url[1].to_owned()));
+
             if let Some((flag, text)) = word.split_once('=')
                 && is_credential_flag(flag)
             {
@@ -178,6 +213,13 @@ fn find_credentials(value: &Value, found: &mut BTreeSet<String>) {
             }
             for item in items {
                 find_credentials(item, found);
+            }
+
+            // A variable refers only to earlier ones, so this order follows a chain of references.
+            for (name, text) in items.iter().rev().filter_map(read_variable) {
+                if found.contains(&format!("$({name})")) {
+                    found.insert(text.trim().to_owned());
+                }
             }
         }
         Value::Object(fields) => {
@@ -228,6 +270,54 @@ mod tests {
         ] {
             assert_eq!(redactor.redact_text(text), redacted);
         }
+    }
+
+    #[test]
+    fn no_part_of_a_named_credential_stays() {
+        let redactor = Redactor::new([&Value::Null]);
+
+        for text in [
+            "Authorization: Token planted",
+            "Authorization: AWS4-HMAC-SHA256 Credential=a/b, Signature=planted",
+            "Cookie: a=b; session=planted",
+            "password: Some(\"a planted\")",
+            "token: Some(Secret { value: \"planted\" })",
+            "passwords: {\"10.0.0.1\": \"planted\"}",
+            "\x1b[3mtoken\x1b[0m\x1b[2m=\x1b[0mplanted",
+            "[\"--cluster-token\", \"planted\"]",
+            "<Token-0>planted</Token-0><SessionToken>planted</SessionToken>",
+            "client-key-data: planted",
+            "{\"k8s_auth_token\":\n \"planted\"}",
+            "psk=planted authKey=planted etcd_pass=planted",
+        ] {
+            let redacted = redactor.redact_text(&format!("{text}\nnext line"));
+
+            assert!(!redacted.contains("planted"), "{redacted}");
+            assert!(redacted.ends_with("\nnext line"), "{redacted}");
+        }
+    }
+
+    #[test]
+    fn an_indirect_credential_is_removed_everywhere() {
+        let mut pod = json!({
+            "annotations": {"notholdfast.dev/copy": "planted-0"},
+            "args": ["-c", "holdfast serve --cluster-token planted-1"],
+            "env": [
+                {"name": "HTTPS_PROXY", "value": "http://me:planted-2@proxy"},
+                {"name": "OTHER", "value": "planted-3"},
+                {"name": "HOLDFAST_CLUSTER_TOKEN", "value": "$(OTHER)"},
+                {"name": "PASSWORD", "value": "planted\"4"},
+            ],
+            "message": "--cluster-token differs",
+        });
+        let redactor = Redactor::new([&pod]);
+
+        redactor.redact_json(&mut pod);
+        assert!(!pod.to_string().contains("planted"), "{pod:#}");
+        assert_eq!(
+            redactor.redact_text("planted-1 planted-2 planted-3 planted\\\"4 differs"),
+            "REDACTED REDACTED REDACTED REDACTED differs"
+        );
     }
 
     #[test]
