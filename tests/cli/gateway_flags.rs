@@ -8,6 +8,8 @@ fn a_replica_refuses_a_gateway_that_cannot_work() {
     let listen = free_addresses(1).remove(0);
     for (options, named) in [
         ("--kubernetes=antrea", "antrea"),
+        ("--kubernetes --mode antrea", "antrea"),
+        ("--kubernetes --egress-lease=900ms", "egress-lease"),
         ("", "kubernetes"),
         (
             "--kubernetes=standalone --egress-lease=900ms",

@@ -119,7 +119,7 @@ fn a_near_miss_gets_the_right_command() {
         ("status --kubernetes a/b", "--kubernetes=a/b"),
         ("--kubernetes a/b status", "--kubernetes=a/b"),
         ("pool --kubernetes a/b list", "--kubernetes=a/b"),
-        ("serve --mode antrea", "--kubernetes=MODE"),
+        ("status --mode antrea", "only serve, dev and preflight"),
         ("sysdump", "`holdfast bug-report`"),
     ] {
         let args: Vec<&str> = line.split(' ').collect();

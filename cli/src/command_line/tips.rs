@@ -28,10 +28,7 @@ const WORD_TIPS: [(&[&str], &str); 19] = [
         &["create", "edit"],
         "declare objects with kubectl or, without Kubernetes, with `holdfast apply -f FILE`",
     ),
-    (
-        &["--mode"],
-        "only preflight and dev have --mode; serve takes --kubernetes=MODE",
-    ),
+    (&["--mode"], "only serve, dev and preflight have --mode"),
     (
         &["get", "list", "ls"],
         "the noun comes first, as in `holdfast pool list` and `holdfast egress get NAME`",

@@ -29,7 +29,7 @@ pub enum Unfit {
     /// A CRD is not Holdfast's.
     #[error(
         "mode standalone: CustomResourceDefinition {name} is not Holdfast's (it lacks the label {label}); apply \
-         deploy/crds, or run alongside Antrea with --kubernetes=antrea"
+         deploy/crds, or run alongside Antrea with --mode antrea"
     )]
     NotOurs {
         /// The CRD's name.
@@ -40,7 +40,7 @@ pub enum Unfit {
     /// A CRD is Holdfast's.
     #[error(
         "mode antrea: CustomResourceDefinition {name} is Holdfast's (it has the label {label}); run with \
-         --kubernetes=standalone, or install Antrea's CRDs"
+         --mode standalone, or install Antrea's CRDs"
     )]
     Ours {
         /// The CRD's name.
@@ -68,7 +68,7 @@ pub enum Unfit {
     /// antrea-controller is running, and may write pools and Egresses.
     #[error(
         "mode standalone: antrea-controller is running (last heartbeat at {heartbeat}), and {why}: two controllers \
-         would write the same objects; see `holdfast preflight --kubernetes`, or run with --kubernetes=antrea"
+         would write the same objects; see `holdfast preflight --kubernetes`, or run with --mode antrea"
     )]
     AntreaRuns {
         /// Its newest heartbeat.

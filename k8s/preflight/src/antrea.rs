@@ -82,7 +82,7 @@ async fn check_agents_are_passive(
         return Finding::failed(
             AGENTS,
             found,
-            "run Holdfast alongside Antrea: --kubernetes=antrea",
+            "run Holdfast alongside Antrea: --mode antrea",
         );
     }
     let on = config.agents.filter_not_disabled(&AGENT_GATES);

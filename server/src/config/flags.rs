@@ -152,18 +152,22 @@ pub struct Flags {
     /// Collector to send traces to, by OTLP over gRPC without TLS [default: off]
     #[arg(long, env = "HOLDFAST_OTLP_ENDPOINT", value_name = "HOST:PORT")]
     pub(super) otlp_endpoint: Option<String>,
-    /// Watch and reconcile Kubernetes objects, standalone or alongside Antrea. The other options of
-    /// this section require it [default mode: standalone]
+    /// Watch and reconcile Kubernetes objects. The other options of this section require it. A
+    /// value stands for --mode
     #[arg(
         long,
         env = "HOLDFAST_KUBERNETES",
         value_enum,
         num_args = 0..=1,
         require_equals = true,
-        default_missing_value = "standalone",
+        value_name = "MODE",
         help_heading = "Kubernetes"
     )]
-    pub(super) kubernetes: Option<Mode>,
+    #[allow(clippy::option_option, reason = "clap's type for an optional value")]
+    pub(super) kubernetes: Option<Option<Mode>>,
+    /// Whether Holdfast runs alone or alongside Antrea [default: standalone]
+    #[arg(long, env = "HOLDFAST_MODE", value_enum, help_heading = "Kubernetes")]
+    pub(super) mode: Option<Mode>,
     /// How long a Node may be not Ready before its egress IPs fail over, counted from the last
     /// transition of its Ready condition [default: 0s]
     #[arg(
@@ -207,7 +211,7 @@ pub struct Flags {
     )]
     pub(super) recheck_period: Option<String>,
     /// Have the node agents host egress IPs and SNAT their traffic. Requires
-    /// --kubernetes=standalone [default: off]
+    /// --kubernetes in mode standalone [default: off]
     #[arg(
         long,
         env = "HOLDFAST_EGRESS_GATEWAY",
@@ -406,7 +410,7 @@ impl Flags {
             snapshot_entries snapshot_log_bytes snapshot_keep_entries disk_watermark
             row_check archive archive_log archive_period archive_keep
             heartbeat election_min election_max file_check otlp_endpoint require_persistent_storage rollback_window
-            self_repair allocation_order write_records
+            self_repair allocation_order write_records mode
         }
     }
 }

@@ -458,7 +458,7 @@ impl Flags {
                 return Err(invalid_option(key, given, "only with --kubernetes"));
             }
         }
-        Ok(self.kubernetes.map(|mode| Options {
+        Ok(self.resolve_mode()?.map(|mode| Options {
             mode: mode.into(),
             node_grace,
             node_stable,
@@ -467,6 +467,26 @@ impl Flags {
             recheck_period,
             gateway: None,
         }))
+    }
+
+    /// The mode that `--mode` or the value of `--kubernetes` selects. `None` without Kubernetes.
+    fn resolve_mode(&self) -> Result<Option<Mode>, Error> {
+        let Some(mode) = self.mode else {
+            return Ok(self
+                .kubernetes
+                .map(|value| value.unwrap_or(Mode::Standalone)));
+        };
+
+        let allowed = match self.kubernetes {
+            None => "only with --kubernetes",
+            // In the wrong mode, two controllers would write the same objects.
+            Some(Some(other)) if other != mode => {
+                "only the mode that --kubernetes has as its value"
+            }
+            Some(_) => return Ok(Some(mode)),
+        };
+        let name = format!("{mode:?}").to_lowercase();
+        Err(invalid_option("mode", name, allowed))
     }
 
     fn archive(&self) -> Result<Option<archive::Options>, Error> {
@@ -546,7 +566,7 @@ impl Flags {
             }
             Some(Gateway::Off) | None => return Ok(None),
         };
-        match self.kubernetes {
+        match self.resolve_mode()? {
             Some(Mode::Standalone) => {}
             Some(Mode::Antrea) => {
                 return Err(invalid_option(
@@ -677,6 +697,28 @@ mod tests {
         let failure = flags.into_config().expect_err("must be refused");
         assert!(matches!(failure, Error::Config(_)), "{failure}");
         failure.to_string()
+    }
+
+    #[test]
+    fn the_two_spellings_of_the_mode_must_agree() {
+        let resolve = |file: &str| {
+            let file: Flags = toml::from_str(file).expect("valid TOML");
+            Flags::default().merge_with_file(file).resolve_mode()
+        };
+
+        for file in [
+            "kubernetes = 'antrea'",
+            "kubernetes = 'antrea'\nmode = 'antrea'",
+        ] {
+            assert_eq!(resolve(file).expect(file), Some(Mode::Antrea));
+        }
+        for file in [
+            "mode = 'antrea'",
+            "kubernetes = 'standalone'\nmode = 'antrea'",
+        ] {
+            let error = resolve(file).expect_err(file).to_string();
+            assert!(error.contains("mode: antrea is not allowed"), "{error}");
+        }
     }
 
     #[test]

@@ -134,7 +134,7 @@ async fn a_mode_that_does_not_fit_the_definitions_ends_the_replica() {
         said.contains("egresses.crd.antrea.io") && said.contains(label),
         "{said}"
     );
-    assert!(said.contains("--kubernetes=standalone"), "{said}");
+    assert!(said.contains("--mode standalone"), "{said}");
     drop(fixture);
     let fixture = Fixture::beside_antrea().await;
     let said = Alone::new().refuses(&fixture, "--kubernetes");
@@ -143,7 +143,7 @@ async fn a_mode_that_does_not_fit_the_definitions_ends_the_replica() {
         "{said}"
     );
     assert!(
-        said.contains("deploy/crds") && said.contains("--kubernetes=antrea"),
+        said.contains("deploy/crds") && said.contains("--mode antrea"),
         "{said}"
     );
     // It found that out without a write.
