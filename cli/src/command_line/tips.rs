@@ -10,7 +10,7 @@ use holdfast_api::escape;
 use crate::plugin::command_name;
 
 /// Subcommands and flags of other tools, or in the wrong place, each with a tip.
-const WORD_TIPS: [(&[&str], &str); 19] = [
+const WORD_TIPS: [(&[&str], &str); 26] = [
     (
         &["drain", "cordon"],
         "`holdfast drain NODE` moves the egress IPs off a Node",
@@ -34,11 +34,11 @@ const WORD_TIPS: [(&[&str], &str); 19] = [
         "the noun comes first, as in `holdfast pool list` and `holdfast egress get NAME`",
     ),
     (
-        &["describe", "explain"],
+        &["describe", "explain", "show"],
         "`holdfast explain NAME` describes an object",
     ),
     (
-        &["endpoint", "health", "alarm"],
+        &["endpoint", "health", "alarm", "status"],
         "`holdfast status` shows the health of each endpoint",
     ),
     (&["move-leader"], "use `holdfast leader transfer --to NAME`"),
@@ -58,8 +58,50 @@ const WORD_TIPS: [(&[&str], &str); 19] = [
     (&["--write-out"], "use -o json or -o yaml"),
     (&["--peer-urls"], "use --address HOST:PORT"),
     (
-        &["true", "false", "standalone", "antrea"],
-        "an optional value follows its flag after =, as in --kubernetes=antrea",
+        &["true", "false"],
+        "an optional value follows its flag after =, as in --self-repair=false",
+    ),
+    (
+        &["standalone", "antrea"],
+        "serve, dev and preflight take the mode as --mode MODE",
+    ),
+    (&["backup"], "use `holdfast snapshot save FILE`"),
+    (&["restore"], "use `holdfast snapshot restore FILE`"),
+    (
+        &["config"],
+        "use `holdfast settings get` or `holdfast settings set`",
+    ),
+    (
+        &["history"],
+        "use `holdfast history ADDRESS`, or a flag such as --egress NAME",
+    ),
+    (
+        &["logs"],
+        "use `kubectl logs`; `holdfast bug-report --kubernetes` collects all logs",
+    ),
+    (
+        &["sts", "statefulset", "statefulsets"],
+        "`holdfast reservation list` shows the IPs of each StatefulSet",
+    ),
+];
+/// Adjacent words whose tip differs from that of the second word alone.
+const PHRASE_TIPS: [([&str; 2], &str); 7] = [
+    (
+        ["leader", "move"],
+        "use `holdfast leader transfer --to NAME`",
+    ),
+    (
+        ["snapshot", "status"],
+        "use `holdfast snapshot inspect FILE`",
+    ),
+    (["settings", "show"], "use `holdfast settings get`"),
+    (["member", "show"], "use `holdfast member list`"),
+    (["drain", "node"], "use `holdfast drain NODE`"),
+    (["undrain", "node"], "use `holdfast undrain NODE`"),
+    // By its spelling, the nearest subcommand is the opposite one.
+    (
+        ["node", "unfence"],
+        "`holdfast node fence --help` describes what a fence does",
     ),
 ];
 /// Words that the user probably means as a subcommand of `grant`, and not as an owner.
@@ -82,10 +124,15 @@ pub fn add_tip(mut error: Error, words: &[OsString]) -> Error {
                 .or(context(ContextKind::InvalidArg))
                 .and_then(|word| {
                     tip_for_deletion(word, words)
+                        .or_else(|| tip_for_phrase(word, words))
                         .or_else(|| tip_for_word(word))
                         .or_else(|| tip_for_missing_equals(word, words))
                 })
         }
+        // `dev` takes the word after `--kubernetes` for a directory.
+        ErrorKind::ArgumentConflict => find_word_after("--kubernetes", words)
+            .filter(|word| ["standalone", "antrea"].contains(word))
+            .and_then(tip_for_word),
         ErrorKind::ValueValidation if is_history_address => {
             context(ContextKind::InvalidValue).and_then(tip_for_history)
         }
@@ -114,6 +161,41 @@ fn tip_for_word(word: &str) -> Option<String> {
     Some((*tip).to_owned())
 }
 
+fn find_word_after<'a>(previous: &str, words: &'a [OsString]) -> Option<&'a str> {
+    let position = words.iter().position(|word| word == previous)?;
+    words.get(position + 1)?.to_str()
+}
+
+fn tip_for_phrase(word: &str, words: &[OsString]) -> Option<String> {
+    // The error is about an unknown flag, whatever precedes it.
+    if word.starts_with('-') {
+        return None;
+    }
+    if let Some(kind) = find_word_after("history", words) {
+        return tip_for_history_kind(kind);
+    }
+
+    let (_, tip) = PHRASE_TIPS
+        .iter()
+        .find(|([first, second], _)| find_word_after(first, words) == Some(*second))?;
+    Some((*tip).to_owned())
+}
+
+/// For kubectl's `KIND NAME` and `KIND/NAME`.
+fn tip_for_history_kind(kind: &str) -> Option<String> {
+    let flags = match kind {
+        "egress" => "--egress NAME",
+        "node" => "--node NAME",
+        "owner" => "--owner NAME",
+        "pod" => "--pod NAMESPACE/NAME",
+        "ipamclaim" => "--ipam-claim NAMESPACE/NAME",
+        "sts" | "statefulset" | "reservation" => "--reservation NAMESPACE/NAME --ordinal N",
+        _ => return None,
+    };
+
+    Some(format!("use `holdfast history {flags}`"))
+}
+
 /// By its spelling, `delete` is nearest to `release`, which is only for named owners.
 fn tip_for_deletion(word: &str, words: &[OsString]) -> Option<String> {
     if !["delete", "del", "remove", "rm"].contains(&word) {
@@ -134,8 +216,7 @@ fn tip_for_deletion(word: &str, words: &[OsString]) -> Option<String> {
 
 /// After a space, the value of `--kubernetes` counts as an argument, so a `word` is left over.
 fn tip_for_missing_equals(word: &str, words: &[OsString]) -> Option<String> {
-    let flag = words.iter().position(|given| given == "--kubernetes")?;
-    let value = words.get(flag + 1)?.to_str()?;
+    let value = find_word_after("--kubernetes", words)?;
 
     let is_stateful_set = value.contains('/') && !value.starts_with('-');
     (is_stateful_set && !word.starts_with('-')).then(|| {
@@ -151,6 +232,10 @@ fn tip_for_history(value: &str) -> Option<String> {
     // For a mistyped IP, the error already says what to write.
     if value.contains(':') || !value.starts_with(char::is_alphabetic) {
         return None;
+    }
+
+    if let Some(tip) = value.split('/').next().and_then(tip_for_history_kind) {
+        return Some(tip);
     }
 
     let name = escape::line(value);
