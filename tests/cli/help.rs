@@ -153,3 +153,14 @@ fn the_help_of_explain_has_every_kind_that_it_accepts() {
     let unwrapped = help.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(unwrapped.contains(kinds), "{help}");
 }
+
+#[test]
+fn the_help_lists_the_checks_of_clusters_and_of_nodes() {
+    for (verb, names) in [
+        ("preflight", ["APIServices", "Pod Security", "ServiceCIDRs"]),
+        ("explain", ["NotReady", "NoAgent", "AtCapacity"]),
+    ] {
+        let help = holdfast(&[verb, "--help"]).expect(0).out;
+        assert!(names.iter().all(|name| help.contains(*name)), "{help}");
+    }
+}

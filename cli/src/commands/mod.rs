@@ -43,6 +43,7 @@ mod table;
 mod watch;
 
 use clap::{Args, Subcommand};
+use holdfast_server::wire::words::list_ineligible_reasons;
 
 pub use arguments::{DEFAULT_ENDPOINTS, ReadOptions, merge_flag};
 pub use egress::fetch as fetch_egresses;
@@ -192,9 +193,8 @@ Examples:
     /// refused is not in the ledger: `holdfast status` shows the reason.
     ///
     /// For an Egress, the output shows the ledger's assignment, not the state of the Nodes'
-    /// datapath. Each Node is listed as eligible or with the first check that it fails: `NotReady`,
-    /// `NoAgent`, `NotLinux`, `SelectorMismatch`, `Drained`, `Excluded`, `AtCapacity` or
-    /// `NotOnRing` (under consistent-hash, other Nodes own all its ring points).
+    /// datapath. Each Node is listed as eligible or with the first check that it fails.
+    /// `NotOnRing` means that under consistent-hash, other Nodes own all its ring points.
     ///
     /// With the Egress gateway, any scheduled Pod that has not terminated can be explained,
     /// whichever IPAM it uses. The output names the Egress that selects the Pod, and shows for each
@@ -207,12 +207,16 @@ Examples:
     /// ledger is read. A Pod that is not in the ledger then gives exit code 1.
     #[command(
         override_usage = format!("holdfast {EXPLAIN_USAGE}"),
-        after_help = "\
+        after_help = format!("\
+Why a Node cannot host an egress IP:
+  {}
+
 Examples:
   holdfast explain 10.0.0.7                     who holds this IP, or why nobody does
   holdfast explain shop/kafka                   a StatefulSet or a Pod
   holdfast explain shop/web-0 --to 192.0.2.1    the Pod's source IP for this destination
-  holdfast explain pool uplink                  only pools with this name"
+  holdfast explain pool uplink                  only pools with this name",
+            list_ineligible_reasons().join(", "))
     )]
     Explain(Client<explain::ExplainArgs>),
     /// Stream changes to the ledger, with their causes
@@ -305,25 +309,7 @@ Examples:
     /// and the storage and Node checks only warn with --cluster. These five also warn if you lack
     /// the RBAC permissions to run them, except that --egress-gateway must read the Nodes. In JSON,
     /// a warning has `fit: true` and its remedy in `warning`.
-    #[command(after_help = "\
-A check fails if:
-  Kubernetes    it is older than 1.31
-  CRDs          they belong to the other mode, or are missing and --helm is not given
-  Antrea        its controller, webhooks, APIServices or RBAC conflict with the mode
-  Lease         another Holdfast controller serves the cluster
-  storage       there is no StorageClass with a provisioner, nor a PersistentVolume per replica
-  Nodes         fewer Nodes are schedulable than there are replicas
-  kernels       a Node runs Linux before 5.18, other than the kernel of RHEL 9.4 or later
-  runtimes      a Node runs containerd before 1.6 (before 2.0, a warning about cniVersion 1.1.0)
-  Pod Security  admission would reject the chart's Pods for their host network or hostPath volumes
-  CNI           Cilium or Calico is configured to bypass netfilter; with --egress-cilium, Cilium's gateway is off
-
-The checks for BGP and floating IPs only warn.
-
-Examples:
-  holdfast preflight --kubernetes                  Holdfast alone manages pools and Egresses
-  holdfast preflight --kubernetes --mode antrea    Holdfast runs alongside Antrea
-  holdfast preflight --kubernetes --helm --local-storage --egress-gateway")]
+    #[command(after_help = preflight::format_help())]
     Preflight(preflight::PreflightArgs),
     /// Move a network from whereabouts or host-local without renumbering
     ///

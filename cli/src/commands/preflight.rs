@@ -12,6 +12,21 @@ use super::output::{self, Format, print_lines};
 use super::preflight_target::{Target, TargetParser};
 use crate::failure::Failure;
 
+const EXAMPLES: &str = "\
+Examples:
+  holdfast preflight --kubernetes                  Holdfast alone manages pools and Egresses
+  holdfast preflight --kubernetes --mode antrea    Holdfast runs alongside Antrea
+  holdfast preflight --kubernetes --helm --local-storage --egress-gateway";
+
+/// The end of the help: all checks, and examples.
+pub fn format_help() -> String {
+    let rows: Vec<String> = preflight::describe_checks()
+        .map(|(subject, failure)| format!("  {subject:<12}  {failure}"))
+        .collect();
+
+    format!("When a check fails:\n{}\n\n{EXAMPLES}", rows.join("\n"))
+}
+
 /// See `holdfast preflight --help`.
 #[derive(Args, Clone, Debug)]
 pub struct PreflightArgs {

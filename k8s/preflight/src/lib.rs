@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `finding` | the result of one check, with its remedy |
 //! | `check` | whether a finding is a failure or a warning |
+//! | `topic` | the list of all checks, which runs them and describes them |
 //! | `plan` | the settings of the planned install |
 //! | [`group_lease`] | finds the installation that holds the Lease |
 //! | [`antrea_controller`] | detects a conflicting antrea-controller |
@@ -42,6 +43,7 @@ mod pod_security;
 mod rbac;
 mod server;
 mod storage;
+mod topic;
 mod webhooks;
 
 use holdfast_statemachine::adopt::Mode;
@@ -52,12 +54,27 @@ pub use claims::{check_claim, find_terminating_claims};
 pub use cni::find_cilium_bypass;
 pub use finding::Finding;
 pub use plan::{Plan, Storage};
+pub use topic::describe_checks;
+use topic::{Inspection, Topic};
 
 /// Checks the mode's requirements on the Kubernetes API. `cluster`: the ID of a Raft cluster that
 /// may already serve it.
 pub async fn preflight(client: &Client, mode: Mode, cluster: Option<&str>) -> Vec<Finding> {
     let lease = server::check_lease(client, cluster, None).await;
-    Box::pin(check_api_server(client, mode, lease.finding, false)).await
+    let plan = Plan {
+        installs_crds: false,
+        ..Plan::default()
+    };
+    let inspection = Inspection {
+        client,
+        mode,
+        plan: &plan,
+        lease: lease.finding,
+        is_new: false,
+    };
+
+    let checks = inspection.run_checks(&Topic::OF_API).await;
+    checks.into_iter().map(|check| check.finding).collect()
 }
 
 /// Runs the checks of [`preflight`], and checks the requirements of the install that `plan`
@@ -74,71 +91,12 @@ pub async fn predict(
     let lease = Box::pin(server::check_lease(client, cluster, Some(&plan.namespace))).await;
     let is_new = cluster.is_none() && !lease.is_ours;
 
-    let (api, mut storage, nodes, pod_security, cni, service_cidrs, bgp) = tokio::join!(
-        check_api_server(client, mode, lease.finding, plan.installs_crds),
-        storage::check_storage(client, plan),
-        nodes::check(client, plan, is_new),
-        Box::pin(pod_security::check(client, plan)),
-        async {
-            if plan.egress_cilium {
-                vec![cilium::check_gateway(client).await]
-            } else {
-                Box::pin(cni::check(client, plan.egress_gateway)).await
-            }
-        },
-        async {
-            if plan.egress_gateway && !plan.egress_cilium {
-                server::check_service_cidrs(client).await
-            } else {
-                None
-            }
-        },
-        Box::pin(bgp::check(client, plan)),
-    );
-    storage.required &= is_new;
-    let floating = Box::pin(floating::check(client, plan)).await;
-
-    let checks = api
-        .into_iter()
-        .map(Check::from)
-        .chain([storage])
-        .chain(
-            find_terminating_claims(client, &plan.namespace)
-                .await
-                .into_iter()
-                .map(|finding| Check::new(finding, false)),
-        )
-        .chain(nodes)
-        .chain(pod_security);
-    checks
-        .chain(cni)
-        .chain(service_cidrs)
-        .chain(bgp)
-        .chain(floating)
-        .collect()
-}
-
-async fn check_api_server(
-    client: &Client,
-    mode: Mode,
-    lease: Finding,
-    installs_crds: bool,
-) -> Vec<Finding> {
-    let (version, definitions, antrea, webhooks, api_services, rights) = tokio::join!(
-        server::check_version(client),
-        crds::check(client, mode, installs_crds),
-        antrea::check(client, mode),
-        webhooks::check_webhooks(client, mode),
-        api_services::check(client),
-        rbac::check(client, mode),
-    );
-    [
-        vec![version, lease],
-        definitions,
-        antrea,
-        webhooks,
-        api_services,
-        vec![rights],
-    ]
-    .concat()
+    let inspection = Inspection {
+        client,
+        mode,
+        plan,
+        lease: lease.finding,
+        is_new,
+    };
+    inspection.run_checks(&Topic::list_all()).await
 }

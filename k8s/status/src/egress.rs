@@ -6,6 +6,7 @@ use holdfast_k8s_objects::EgressSpec;
 use holdfast_k8s_objects::opaque_fields::OpaqueFields;
 use holdfast_k8s_objects::reasons::{ConditionReason, ConditionType};
 use holdfast_statemachine::row::{EgressRow, PlacementRow};
+use holdfast_statemachine::scheduler::Explanation;
 use holdfast_statemachine::session::Life;
 use holdfast_statemachine::{Ledger, Name};
 
@@ -208,19 +209,38 @@ fn describe_unready_node(
     })
 }
 
+/// The number of Nodes for each reason why an IP can be unassigned, in the order of the tests.
+pub fn count_ineligible_nodes(explanation: &Explanation) -> Vec<(u32, &'static str)> {
+    // Without `..`, a new reason does not compile until it has a name.
+    let Explanation {
+        not_ready,
+        no_agent,
+        not_linux,
+        selector_mismatch,
+        drained,
+        excluded,
+        at_capacity,
+        eligible,
+        stays: _,
+        nodes: _,
+    } = *explanation;
+
+    vec![
+        (not_ready, "NotReady"),
+        (no_agent, "NoAgent"),
+        (not_linux, "NotLinux"),
+        (selector_mismatch, "SelectorMismatch"),
+        (drained, "Drained"),
+        (excluded, "Excluded"),
+        (at_capacity, "AtCapacity"),
+        (eligible, "NotOnRing"),
+    ]
+}
+
 /// Explains why no Node hosts an IP: how many Nodes fail each test.
 pub(super) fn describe_unassigned(ledger: &Ledger, address: IpAddr) -> String {
     let why = ledger.explain_address(address).unwrap_or_default();
-    let tests = [
-        (why.not_ready, "NotReady"),
-        (why.no_agent, "NoAgent"),
-        (why.not_linux, "NotLinux"),
-        (why.selector_mismatch, "SelectorMismatch"),
-        (why.drained, "Drained"),
-        (why.excluded, "Excluded"),
-        (why.at_capacity, "AtCapacity"),
-        (why.eligible, "NotOnRing"),
-    ];
+    let tests = count_ineligible_nodes(&why);
     let counted = tests
         .iter()
         .filter(|(count, _)| *count > 0)

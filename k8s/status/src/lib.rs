@@ -41,7 +41,7 @@ pub use completion::{
     Observed, Refusal, complete, is_newer, is_newer_in, is_up_to_date, loses_pods, put_duplicate,
     put_egress_ready, refuse, spec_is_not_written, warn_of_floating_pods, warn_of_pod_range,
 };
-pub use egress::{egress_spec, egress_status};
+pub use egress::{count_ineligible_nodes, egress_spec, egress_status};
 pub use egress_addresses::{
     SpecDiff, addresses_were_chosen, chosen_address_was_removed, compare, drop_replaced_choices,
 };

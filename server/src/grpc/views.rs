@@ -457,16 +457,7 @@ impl Unplaced {
 
 /// Says how many Nodes fail each eligibility check for an unassigned egress IP.
 pub fn format_ineligible_counts(nodes: &Explanation) -> String {
-    let counts = [
-        (nodes.not_ready, "NotReady"),
-        (nodes.no_agent, "NoAgent"),
-        (nodes.not_linux, "NotLinux"),
-        (nodes.selector_mismatch, "SelectorMismatch"),
-        (nodes.drained, "Drained"),
-        (nodes.excluded, "Excluded"),
-        (nodes.at_capacity, "AtCapacity"),
-        (nodes.eligible, "NotOnRing"),
-    ];
+    let counts = holdfast_k8s_status::count_ineligible_nodes(nodes);
     let counts = counts
         .iter()
         .filter(|(nodes, _)| *nodes > 0)

@@ -7,6 +7,7 @@ use holdfast_k8s_translate::duration;
 use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::command::{ObjectId, Retention};
 use holdfast_statemachine::row::PodRef;
+use holdfast_statemachine::scheduler::Explanation;
 use holdfast_statemachine::{Millis, Range, address};
 
 use super::message::Wire;
@@ -100,6 +101,12 @@ pub fn interface_of(pod: &PodRef, id: &AttachmentId) -> String {
         pod.name,
         short_id(container)
     )
+}
+
+/// The reasons why a Node cannot host an egress IP, in the order in which they are tested.
+pub fn list_ineligible_reasons() -> Vec<&'static str> {
+    let counts = holdfast_k8s_status::count_ineligible_nodes(&Explanation::default());
+    counts.into_iter().map(|(_, reason)| reason).collect()
 }
 
 #[cfg(test)]
