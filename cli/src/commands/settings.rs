@@ -55,7 +55,7 @@ struct Named {
     /// Which free IPs a pool allocates, unless its annotation says otherwise [initially: lowest]
     ///
     /// lowest: the lowest ones. reuse-last: for seven days, an owner gets back the IPs that it has
-    /// freed, and others avoid them. It needs cluster version 5.
+    /// freed, and others avoid them.
     #[arg(long, value_name = "ORDER", value_parser = list_orders())]
     allocation_order: Option<String>,
     /// The most egress IPs on a Node without a max-egress-ips annotation, 0 to 255 [initially: 255]

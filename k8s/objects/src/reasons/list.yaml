@@ -57,7 +57,7 @@ conditions:
     object: IPAMClaim
     status: "False"
     reason: InternalError
-    meaning: The claim or its network is invalid, a pool is missing, or the cluster version is below 3.
+    meaning: The claim or its network is invalid, or a pool is missing.
     remedy: See the message.
   - condition: IPAllocated
     object: Egress
