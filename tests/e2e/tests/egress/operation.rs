@@ -192,11 +192,11 @@ pub fn verbs_and_metrics_show_what_is_realised(lab: &mut Lab) {
     for (verb, words) in [
         (
             "egress list",
-            "realised since packets 10.88.200.1 fd88::e:1 node2",
+            "programmed since packets 10.88.200.1 fd88::e:1 node2",
         ),
         (
             "egress get main",
-            "realised since packets 10.88.200.1 fd88::e:1 node2",
+            "programmed since packets 10.88.200.1 fd88::e:1 node2",
         ),
         ("node list", "session lease active"),
         ("node get node2", "session lease active 10.88.200.1"),
