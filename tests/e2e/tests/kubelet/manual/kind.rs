@@ -59,4 +59,31 @@ fn the_first_example_reaches_a_pod_before_and_after_it_moves(KindReader(reader):
             for port in 10250 30080; do if curl -s --max-time 2 172.18.200.1$from:$port; then exit 1; fi; done
         done"#,
     );
+    check_downward_api(reader);
+}
+
+/// Runs the page's recipe, with `echo` in the place of Redis.
+fn check_downward_api(reader: &Reader) {
+    let page = include_str!("../../../../../docs/floating-ips.md");
+    let recipe = page
+        .split("```")
+        .find_map(|block| block.strip_prefix("yaml\n"))
+        .expect("the page has a manifest");
+    let spec = recipe
+        .replace("redis:8", "busybox:1.37")
+        .replace("exec redis-server", "echo");
+
+    reader.run_on_router(&format!(
+        r#"set -e
+kubectl create -f - << 'END'
+apiVersion: v1
+kind: Pod
+metadata:
+  name: redis
+  annotations: {{holdfast.dev/floating-ip-pools: lan, ipam.antrea.io/pod-ips: 172.18.200.30}}
+{spec}  restartPolicy: Never
+END
+kubectl wait pod/redis --for=jsonpath='{{.status.phase}}'=Succeeded --timeout=2m
+kubectl logs redis -c redis | grep "announce-ip 172.18.200.30$""#
+    ));
 }
