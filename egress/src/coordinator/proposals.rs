@@ -13,7 +13,7 @@ use super::{Coordinator, LedgerCopy};
 use crate::exclusions;
 use crate::lease::to_millis;
 use crate::messages::{Output, Proposal, Rows, Turn};
-use crate::placements::Place;
+use crate::placements::{Item, Place};
 use crate::sessions::Sessions;
 
 /// When the gateway is turned on, placements wait this long for the agents of their Nodes.
@@ -23,14 +23,25 @@ impl Coordinator {
     /// Keeps kubelet liveness until every Node with a placement has a session, so that enabling
     /// sessions moves no IP.
     pub(super) fn desired_liveness(&self, now: Instant) -> Liveness {
-        let waits = |place: &Place| matches!(place, Place::On(node) if self.sessions.agents.get(node).is_none_or(|agent| !agent.accepts_new_ips()));
+        let agents = &self.sessions.agents;
+        let waits = |item: &Item| {
+            let Place::On(node) = &item.place else {
+                return false;
+            };
+            // Such an IP has to move in any case, and nothing fails over during the wait.
+            let is_elsewhere = || {
+                agents.iter().any(|(other, agent)| {
+                    other != node && agent.carried.contains_key(&item.address)
+                })
+            };
+            agents
+                .get(node)
+                .is_none_or(|agent| !agent.accepts_new_ips())
+                && !is_elsewhere()
+        };
         let is_early = || {
             now - self.started_at < FIRST_SESSIONS_TIMEOUT
-                && self
-                    .placements
-                    .addresses
-                    .iter()
-                    .any(|item| waits(&item.place))
+                && self.placements.list_egress_ips().any(waits)
         };
         if self.liveness == Liveness::Kubelet && is_early() {
             return Liveness::Kubelet;
