@@ -14,7 +14,8 @@ use holdfast_k8s_translate::{annotations, floating};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::floating::{Float, LABEL};
-use holdfast_statemachine::{Action, Ledger, Name, PoolId, PoolKind, Range, address};
+use holdfast_statemachine::row::Holder;
+use holdfast_statemachine::{Action, Adopt, Ledger, Name, PoolId, PoolKind, Range, address};
 use kube::ResourceExt;
 use kube::api::DynamicObject;
 use serde_json::Value;
@@ -117,6 +118,7 @@ impl FloatingImport<'_> {
         reconciler
             .release_if_gone(self.list_vanished_pods())
             .await?;
+        self.revoke_from_vanished_pods().await?;
 
         let pods = self.list_pods();
         let skipped = self.request_addresses(&pods).await?;
@@ -161,6 +163,28 @@ impl FloatingImport<'_> {
             }
         }
         Ok(skipped)
+    }
+
+    /// The release of a Pod with other addresses waits for its Node's state, and so for the end of
+    /// the adoption. Its floating IPs need not, because the lease fences them.
+    async fn revoke_from_vanished_pods(&self) -> Result<(), Deposed> {
+        let revocations = self.ledger.read(|ledger| {
+            let vanished = ledger.list_floating_ips().into_iter().filter(|ip| {
+                let key = Key::pod(&ip.pod.namespace, &ip.pod.name);
+                self.objects.cache.uid(&key).as_ref() != Some(ip.uid)
+            });
+            vanished
+                .filter_map(|ip| {
+                    Some((
+                        ip.address,
+                        ledger.tables().grants().get(&ip.address)?.holder,
+                    ))
+                })
+                .filter(|(_, holder)| matches!(holder, Holder::Pod { .. }))
+                .map(|grant| Action::Adopt(Adopt::Revoke(vec![grant])))
+                .collect()
+        });
+        self.propose_with_retry(revocations).await.map(drop)
     }
 
     fn list_vanished_pods(&self) -> Vec<Key> {
