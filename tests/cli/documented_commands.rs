@@ -65,9 +65,12 @@ fn list_commands(text: &str, is_page: bool) -> Vec<(String, bool)> {
                 line.trim_start_matches(start)
             });
         // In an example of the help, two spaces come before the explanation.
-        let command = starts
-            .strip_prefix("holdfast ")
-            .and_then(|rest| rest.trim_end_matches("\")]").split("   ").next());
+        let command = starts.strip_prefix("holdfast ").and_then(|rest| {
+            rest.trim_end_matches("\")]")
+                .trim_end_matches("\";")
+                .split("   ")
+                .next()
+        });
         let command = command.filter(|it| !it.contains('`'));
         found.extend(command.map(|it| (it.to_owned(), false)));
     }

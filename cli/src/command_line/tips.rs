@@ -66,7 +66,10 @@ const WORD_TIPS: [(&[&str], &str); 26] = [
         "serve, dev and preflight take the mode as --mode MODE",
     ),
     (&["backup"], "use `holdfast snapshot save FILE`"),
-    (&["restore"], "use `holdfast snapshot restore FILE`"),
+    (
+        &["restore"],
+        "use `holdfast snapshot restore FILE --data-dir DIR`",
+    ),
     (
         &["config"],
         "use `holdfast settings get` or `holdfast settings set`",
