@@ -24,8 +24,6 @@ pub const NO_WITNESS_LABEL: &str = "holdfast.dev/exclude-from-witnesses";
 pub struct Placements {
     /// All egress IPs, oldest Egress first, and then the floating IPs.
     pub addresses: Vec<Item>,
-    /// The Pods of the floating IPs, until the coordinator takes them.
-    pub(crate) floating: BTreeMap<IpAddr, Target>,
     pub nodes: BTreeMap<Name, Host>,
     /// The ExternalIPPools.
     pub pools: Vec<Pool>,
@@ -164,10 +162,6 @@ impl Placements {
             .map(|it| (it.clone(), holdfast_bridge::gateway::steering(ledger, it)));
         let floating = ledger.list_floating_ips();
         Placements {
-            floating: floating
-                .iter()
-                .map(|ip| (ip.address, build_target(ip)))
-                .collect(),
             steering: steering.filter(|(_, it)| !it.is_default()).collect(),
             addresses: items
                 .filter_map(|(row, item)| read_egress_ip(ledger, cluster, row, item))
@@ -386,6 +380,14 @@ fn read_egress_ip(
         assignment,
         at: placement.map_or(row.stamp.at, |it| it.stamp.at),
     })
+}
+
+/// The Pod of each floating IP.
+pub(crate) fn read_floating_targets(ledger: &Ledger) -> BTreeMap<IpAddr, Target> {
+    let all = ledger.list_floating_ips();
+    all.iter()
+        .map(|ip| (ip.address, build_target(ip)))
+        .collect()
 }
 
 fn build_target(ip: &FloatingIp) -> Target {

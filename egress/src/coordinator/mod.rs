@@ -31,13 +31,13 @@ use rand::rngs::StdRng;
 use self::admission::Admission;
 use self::streams::Stream;
 use crate::bgp::Bgp;
-use crate::floating_map::FloatingMap;
+use crate::floating_map::{FloatingMap, Target};
 use crate::health::Health;
 use crate::lease::Agent;
 use crate::messages::{Input, Output, Proposal, Rows, STALL_THRESHOLD, Turn};
 use crate::metrics::Metrics;
 use crate::options::GatewayOptions;
-use crate::placements::Placements;
+use crate::placements::{Placements, read_floating_targets};
 use crate::ports::SharedPorts;
 use crate::routes::Routes;
 use crate::sessions::Sessions;
@@ -97,6 +97,8 @@ pub struct Coordinator {
     bgp: Bgp,
     topology: Topology,
     floating: FloatingMap,
+    /// The Pods of the floating IPs, from the read of the ledger until the turn applies them.
+    read_targets: BTreeMap<IpAddr, Target>,
     routes: Routes,
     shared_ports: BTreeMap<IpAddr, SharedPorts>,
     states: AddressStates,
@@ -130,9 +132,9 @@ impl Coordinator {
         seed: [u8; 32],
         now: Instant,
     ) -> Coordinator {
-        let mut placements = Placements::from_ledger(ledger, None);
+        let placements = Placements::from_ledger(ledger, None);
         let mut floating = FloatingMap::default();
-        floating.replace(std::mem::take(&mut placements.floating));
+        floating.replace(read_floating_targets(ledger));
         let witnesses = WitnessSets::new(cluster_id, ledger.witnesses(), now);
         let recorded = ledger
             .sessions()
@@ -171,6 +173,7 @@ impl Coordinator {
             health: Health::default(),
             topology: Topology::default(),
             floating,
+            read_targets: BTreeMap::new(),
             routes,
             shared_ports: BTreeMap::new(),
             states: AddressStates::default(),
@@ -281,6 +284,7 @@ impl Coordinator {
     /// Only copies, because Raft entries cannot be applied while the ledger is borrowed.
     pub fn read_ledger(&mut self, ledger: &Ledger) {
         self.placements = Placements::from_ledger(ledger, self.cluster.as_ref());
+        self.read_targets = read_floating_targets(ledger);
         self.ledger_copy = LedgerCopy::JustRead;
     }
 
@@ -331,7 +335,7 @@ impl Coordinator {
 
             let mut nodes = self
                 .floating
-                .replace(std::mem::take(&mut self.placements.floating));
+                .replace(std::mem::take(&mut self.read_targets));
             self.is_round_due |= !nodes.is_empty();
             self.due.append(&mut nodes);
 
