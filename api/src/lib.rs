@@ -6,6 +6,7 @@ pub mod client;
 pub mod connection;
 pub mod escape;
 mod failure;
+mod floating;
 pub mod gateway;
 pub mod host;
 pub mod pace;

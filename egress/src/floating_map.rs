@@ -21,13 +21,19 @@ pub struct Target {
     pub revision: Revision,
 }
 
+struct Change {
+    digest_before: u64,
+    address: IpAddr,
+    /// A copy, so that the updates of thousands of agents need no lookups.
+    target: Option<Target>,
+}
+
 #[derive(Default)]
 pub struct FloatingMap {
     targets: BTreeMap<IpAddr, Target>,
     /// 0 for an empty map. Another release may hash differently, which costs one whole map.
     digest: u64,
-    /// The latest changes, each with the digest before it.
-    changes: VecDeque<(u64, IpAddr)>,
+    changes: VecDeque<Change>,
 }
 
 impl FloatingMap {
@@ -46,7 +52,11 @@ impl FloatingMap {
                 continue;
             }
 
-            self.changes.push_back((self.digest, *address));
+            self.changes.push_back(Change {
+                digest_before: self.digest,
+                address: *address,
+                target: versions[1].cloned(),
+            });
             for target in versions.into_iter().flatten() {
                 self.digest ^=
                     BuildHasherDefault::<DefaultHasher>::new().hash_one((address, target));
@@ -71,35 +81,47 @@ impl FloatingMap {
         let first = self
             .changes
             .iter()
-            .rposition(|(digest, _)| *digest == known);
-        let addresses: BTreeSet<&IpAddr> = match first {
+            .rposition(|change| change.digest_before == known);
+        let mut update = v1::FloatingUpdate {
+            is_whole: first.is_none(),
+            digest: self.digest,
+            ..Default::default()
+        };
+
+        let mut local = BTreeSet::new();
+        let mut add = |address: IpAddr, target: Option<&Target>| {
+            update.push_mapping(address, target.and_then(|target| target.pod_ip));
+            if target.is_some_and(|target| target.node == *node) {
+                local.insert(address);
+            }
+        };
+        match first {
             Some(first) => self
                 .changes
                 .range(first..)
-                .map(|(_, address)| address)
-                .collect(),
-            None => self.targets.keys().collect(),
-        };
-
-        let items = addresses.into_iter().map(|address| {
-            let target = self.targets.get(address);
-            let local = target.filter(|target| target.node == *node);
-            v1::FloatingIp {
-                address: address.to_string(),
-                pod_ip: target
-                    .and_then(|target| Some(target.pod_ip?.to_string()))
-                    .unwrap_or_default(),
-                pod_uid: local
-                    .map(|target| target.uid.to_string())
-                    .unwrap_or_default(),
-                revision: local.map_or(0, |target| target.revision),
-            }
-        });
-        v1::FloatingUpdate {
-            items: items.collect(),
-            is_whole: first.is_none(),
-            digest: self.digest,
+                .for_each(|change| add(change.address, change.target.as_ref())),
+            None => self
+                .targets
+                .iter()
+                .for_each(|(address, target)| add(*address, Some(target))),
         }
+
+        update.local = local
+            .into_iter()
+            .filter_map(|address| self.describe_local(node, address))
+            .collect();
+        update
+    }
+
+    /// `None` if the IP has left the Node again.
+    fn describe_local(&self, node: &Name, address: IpAddr) -> Option<v1::FloatingIp> {
+        let target = self.get(address).filter(|target| target.node == *node)?;
+        Some(v1::FloatingIp {
+            address: address.to_string(),
+            pod_ip: target.pod_ip.map(|ip| ip.to_string()).unwrap_or_default(),
+            pod_uid: target.uid.to_string(),
+            revision: target.revision,
+        })
     }
 }
 
@@ -122,10 +144,18 @@ fn an_agent_gets_only_the_moved_pod_and_nothing_from_a_new_leader() {
     targets.insert(address(7), target(70_000, "b"));
     assert_eq!(map.replace(targets.clone()).len(), 2);
     let update = map.build_update(&"c".into(), known);
-    assert_eq!((update.items.len(), update.is_whole), (1, false));
+    assert_eq!(
+        (update.list_mappings().count(), update.is_whole),
+        (1, false)
+    );
+
+    targets.insert(address(7), target(80_000, "c"));
+    map.replace(targets.clone());
+    let local = ["a", "b", "c"].map(|node| map.build_update(&node.into(), known).local.len());
+    assert_eq!(local, [0, 0, 1]);
 
     let mut next = FloatingMap::default();
     next.replace(targets);
-    assert_eq!(next.digest(), update.digest);
+    assert_eq!(next.digest(), map.digest());
     assert!(next.build_update(&"c".into(), known).is_whole);
 }

@@ -31,7 +31,8 @@ pub struct DesiredState {
     pub has_routes: bool,
 }
 
-/// As in `FloatingIp`.
+/// As in `FloatingIp`. A Pod of another Node has only its IP.
+#[derive(Default)]
 pub struct FloatingTarget {
     pub pod_ip: Option<IpAddr>,
     pub uid: String,
@@ -72,19 +73,26 @@ impl DesiredState {
         if update.is_whole {
             self.floating.clear();
         }
-        for (address, item) in key_by_address(update.items, |it| &it.address) {
-            if item.pod_ip.is_empty() && item.pod_uid.is_empty() {
-                self.floating.remove(&address);
-            } else {
-                self.floating.insert(
+
+        for (address, pod_ip) in update.list_mappings() {
+            match pod_ip {
+                Some(_) => self.floating.insert(
                     address,
                     FloatingTarget {
-                        pod_ip: item.pod_ip.parse().ok(),
-                        uid: item.pod_uid,
-                        revision: item.revision,
+                        pod_ip,
+                        ..Default::default()
                     },
-                );
-            }
+                ),
+                None => self.floating.remove(&address),
+            };
+        }
+        for (address, local) in key_by_address(update.local, |local| &local.address) {
+            let target = FloatingTarget {
+                pod_ip: local.pod_ip.parse().ok(),
+                uid: local.pod_uid,
+                revision: local.revision,
+            };
+            self.floating.insert(address, target);
         }
     }
 

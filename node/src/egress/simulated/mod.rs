@@ -190,7 +190,7 @@ fn measure_order(mut event: Event, observed: &RefCell<Observed>) -> Event {
         if let Some(update) = order.floating.take() {
             observed.floating_digest = update.digest;
             observed.mapped = Some(SystemTime::now());
-            observed.floating_items += update.items.len();
+            observed.floating_items += update.list_mappings().count();
             observed.floating_bytes += update.encoded_len();
         }
     }
