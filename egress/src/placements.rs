@@ -109,6 +109,15 @@ pub enum Owner {
 impl Placements {
     /// `cluster` is `None` until the bridge has listed it.
     pub fn from_ledger(ledger: &Ledger, cluster: Option<&Cluster>) -> Placements {
+        Placements::with_floating_ips(ledger, cluster, &ledger.list_floating_ips())
+    }
+
+    /// For a caller that has listed the floating IPs already, which is most of the work.
+    pub(crate) fn with_floating_ips(
+        ledger: &Ledger,
+        cluster: Option<&Cluster>,
+        floating: &[FloatingIp],
+    ) -> Placements {
         let tables = ledger.tables();
         let mut egresses: Vec<&EgressRow> = tables.egresses().values().collect();
         egresses.sort_unstable_by_key(|row| &row.created);
@@ -160,7 +169,6 @@ impl Placements {
             .egresses()
             .keys()
             .map(|it| (it.clone(), holdfast_bridge::gateway::steering(ledger, it)));
-        let floating = ledger.list_floating_ips();
         Placements {
             steering: steering.filter(|(_, it)| !it.is_default()).collect(),
             addresses: items
@@ -383,9 +391,9 @@ fn read_egress_ip(
 }
 
 /// The Pod of each floating IP.
-pub(crate) fn read_floating_targets(ledger: &Ledger) -> BTreeMap<IpAddr, Target> {
-    let all = ledger.list_floating_ips();
-    all.iter()
+pub(crate) fn build_floating_targets(floating: &[FloatingIp]) -> BTreeMap<IpAddr, Target> {
+    floating
+        .iter()
         .map(|ip| (ip.address, build_target(ip)))
         .collect()
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_raft::Node;
+use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::{Name, Revision, Store};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking, yield_now};
@@ -328,10 +329,16 @@ impl Term {
             .store()
             .changes(after, CHANGES_MAX)
             .unwrap_or_default();
+
+        // Pods matter only for their floating IPs, so a cluster without any does not pay for them.
+        let is_relevant = |event: &holdfast_statemachine::Event| match event {
+            holdfast_statemachine::Event::Put(ObjectId::Pod(..)) => self
+                .node
+                .read(|ledger| !ledger.tables().floating().is_empty()),
+            _ => Placements::is_affected_by(event),
+        };
         changes.last().is_none_or(|last| last.revision < newest)
-            || changes
-                .iter()
-                .any(|change| Placements::is_affected_by(&change.event))
+            || changes.iter().any(|change| is_relevant(&change.event))
     }
 
     fn execute_output(

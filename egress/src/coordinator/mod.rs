@@ -37,7 +37,7 @@ use crate::lease::Agent;
 use crate::messages::{Input, Output, Proposal, Rows, STALL_THRESHOLD, Turn};
 use crate::metrics::Metrics;
 use crate::options::GatewayOptions;
-use crate::placements::{Placements, read_floating_targets};
+use crate::placements::{Placements, build_floating_targets};
 use crate::ports::SharedPorts;
 use crate::routes::Routes;
 use crate::sessions::Sessions;
@@ -134,7 +134,7 @@ impl Coordinator {
     ) -> Coordinator {
         let placements = Placements::from_ledger(ledger, None);
         let mut floating = FloatingMap::default();
-        floating.replace(read_floating_targets(ledger));
+        floating.replace(build_floating_targets(&ledger.list_floating_ips()));
         let witnesses = WitnessSets::new(cluster_id, ledger.witnesses(), now);
         let recorded = ledger
             .sessions()
@@ -283,8 +283,9 @@ impl Coordinator {
 
     /// Only copies, because Raft entries cannot be applied while the ledger is borrowed.
     pub fn read_ledger(&mut self, ledger: &Ledger) {
-        self.placements = Placements::from_ledger(ledger, self.cluster.as_ref());
-        self.read_targets = read_floating_targets(ledger);
+        let floating = ledger.list_floating_ips();
+        self.placements = Placements::with_floating_ips(ledger, self.cluster.as_ref(), &floating);
+        self.read_targets = build_floating_targets(&floating);
         self.ledger_copy = LedgerCopy::JustRead;
     }
 
