@@ -54,7 +54,7 @@ mod tests {
     #[tokio::test]
     async fn an_api_server_without_service_cidrs_is_no_error() {
         let server = fake_api::Api::new();
-        server.answer_lists(&[404, 403]);
+        server.answer_lists("servicecidrs", &[404, 403]);
         assert_eq!(list_service_cidrs(server.client()).await.ok(), Some(None));
         assert!(list_service_cidrs(server.client()).await.is_err());
         assert_eq!(

@@ -344,7 +344,7 @@ async fn the_cluster_is_sent_when_it_changes_even_if_service_cidrs_cannot_be_lis
     fixture.api.put(SERVICE_CIDR, |it| {
         *it = json!({"spec": {"cidrs": ["10.96.0.0/12"]}});
     });
-    fixture.api.answer_lists(&[403, 200, 500]);
+    fixture.api.answer_lists("servicecidrs", &[403, 200, 500]);
     fixture.show::<Nodes>(node(false, ""));
     fixture.send(WatchEvent::Listed(Kind::Pod));
     let first = cluster(fixture.next().await);

@@ -322,7 +322,7 @@ async fn a_list_of_pods_without_its_last_page_frees_nothing() {
     fixture
         .api
         .put("/api/v1/namespaces/db/pods/pg-29", |it| *it = pod(29));
-    fixture.api.answer_lists(&[200, 404, 404, 404, 404]);
+    fixture.api.answer_lists("pods", &[200, 404, 404, 404, 404]);
     fixture.reconcile(&key).await;
     assert_eq!(fixture.held(), 30);
     fixture.reconcile(&key).await;

@@ -74,7 +74,7 @@ mod tests {
                 *pod = json!({"metadata": {"name": name}});
             });
         }
-        server.answer_lists(answers);
+        server.answer_lists("pods", answers);
         let pods = Api::<Pod>::namespaced(server.client(), "db");
         let names = list_all(&pods, |pod| [pod.name_any()]).await;
         let codes = server

@@ -50,8 +50,8 @@ struct State {
     refused_specs: BTreeMap<String, u16>,
     /// A field of `status` that the CRD lacks.
     pruned: Option<&'static str>,
-    /// The status codes of the next LIST responses.
-    lists: VecDeque<u16>,
+    /// The status codes of the next LIST responses, each with the plural of its resource.
+    lists: Vec<(&'static str, u16)>,
     /// Requests whose path contains the first text are answered by a proxy, with the code 404 and
     /// this body.
     proxied: Option<(String, String)>,
@@ -74,10 +74,12 @@ impl State {
             return Some(respond(StatusCode::NOT_FOUND, body.clone()));
         }
         if method == Method::GET {
-            let code = is_list
-                .then(|| self.lists.pop_front())?
-                .filter(|code| *code != 200)?;
-            return Some(refuse(status(code), &Value::Null));
+            let next = self
+                .lists
+                .iter()
+                .position(|(plural, _)| is_list && path.ends_with(plural))?;
+            let (_, code) = self.lists.remove(next);
+            return (code != 200).then(|| refuse(status(code), &Value::Null));
         }
         if let Some(at) = self
             .answers
@@ -225,9 +227,13 @@ impl Api {
         self.0.state.lock().pruned = field;
     }
 
-    /// Sets the status codes of the next LIST responses.
-    pub fn answer_lists(&self, codes: &[u16]) {
-        self.0.state.lock().lists.extend(codes);
+    /// Sets the status codes of the next LIST responses for one resource.
+    pub fn answer_lists(&self, plural: &'static str, codes: &[u16]) {
+        self.0
+            .state
+            .lock()
+            .lists
+            .extend(codes.iter().map(|code| (plural, *code)));
     }
 
     /// Simulates a proxy that returns 404 with `body` for every path that contains `part`.
