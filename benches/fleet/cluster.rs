@@ -320,6 +320,11 @@ impl Cluster {
             SystemTime::UNIX_EPOCH,
             |_| floating::are_sets_hosted(&store, count),
         )?;
+        self.until(
+            "all Pods have their records",
+            SystemTime::UNIX_EPOCH,
+            |_| floating::are_pods_recorded(&store, count),
+        )?;
         self.settle()?;
 
         let lapses = self.harm()?.since(before).lapses;

@@ -96,6 +96,14 @@ pub fn are_sets_hosted(store: &Store, pods: u32) -> bool {
     hosted == pods.div_ceil(PODS_PER_SET) as usize
 }
 
+/// Whether this many Pods have their record. The leader writes 50 a second, and is not at rest until
+/// it has written the last.
+pub fn are_pods_recorded(store: &Store, pods: u32) -> bool {
+    let is_recorded =
+        |pod: &Value| pod["metadata"]["annotations"]["holdfast.dev/recorded-ips"].is_string();
+    store.with("pods", |all| all.count(is_recorded)) == pods as usize
+}
+
 fn build_set(number: u32, replicas: u32) -> Value {
     let mut set = harness::set(NAMESPACE, &format!("db{number}"), replicas, "");
     set["apiVersion"] = json!("apps/v1");
