@@ -45,6 +45,16 @@ pub fn translate_hairpins() -> [Rule; 2] {
     })
 }
 
+/// Rules for the chain `replies`. These connections never move into the tunnel, so the Pod may send
+/// segments of the full size.
+pub fn accept_replies() -> [Rule; 2] {
+    for_both_families(|rule| {
+        rule.in_set(Field::ReplyDestination, FLOATING_HERE)
+            .in_set(Destination, super::SELECTED)
+            .accept()
+    })
+}
+
 /// Rules for the chain `replies`. A pool's own gateway must get the replies to inbound connections.
 pub fn route_replies() -> [Rule; 2] {
     for_both_families(|rule| {

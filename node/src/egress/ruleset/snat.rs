@@ -138,6 +138,20 @@ impl Plan<'_> {
             Rule::any().oifname(tunnel::NAME).accept(),
             self.match_vxlan(Rule::any()).accept(),
         ]);
+        // Most packets of an Egress Node. The rules below would accept them after many lookups.
+        for uplink in fence::match_hooked_links(&self.uplinks) {
+            rules.push(
+                uplink
+                    .has_any_of(Field::Status, ASSURED)
+                    .not_equals(Field::Direction, REPLY)
+                    .jump("if-carried"),
+            );
+        }
+        table.add_chain(
+            "if-carried",
+            None,
+            for_both_families(|rule| rule.in_set(Source, "carried").accept()),
+        );
         rules.extend(for_both_families(|rule| to_guest(rule).goto("stray")));
         // The lease is checked on uplinks. By other links only Pods get packets from an egress IP,
         // whether those are the Node's own, ICMP errors of a translated connection, or masqueraded

@@ -126,6 +126,7 @@ impl Plan<'_> {
             [
                 answers,
                 remote,
+                floating::accept_replies(),
                 local,
                 late,
                 former,
