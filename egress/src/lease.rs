@@ -41,7 +41,9 @@ fn is_continued_by(before: &v1::Assignment, now: &v1::Assignment) -> bool {
 }
 
 fn is_released(carried: &Carried, address: &IpAddr) -> bool {
-    carried.get(address).is_some_and(|it| it.is_released)
+    carried
+        .get(address)
+        .is_some_and(|hosted| hosted.is_released)
 }
 
 /// A Node that does not close its fence for an IP in time gets no more leases, so it loses the IP
@@ -308,7 +310,12 @@ impl Agent {
     /// Extends the deadline of an idle agent whose stream is queued for admission, because it
     /// cannot send heartbeats.
     pub fn keep_queued_session(&mut self, boot: &Name, now: Instant) {
-        if !self.is_awake() && self.desired.as_ref().is_some_and(|it| it.boot == *boot) {
+        if !self.is_awake()
+            && self
+                .desired
+                .as_ref()
+                .is_some_and(|session| session.boot == *boot)
+        {
             self.activity = Activity::Idle;
             self.lost_at = self.lost_at.max(now + IDLE_HEARTBEAT_INTERVAL * 2);
         }
@@ -341,11 +348,11 @@ impl Agent {
     pub fn was_assigned(&self, address: IpAddr, epoch: u64) -> bool {
         self.assignments
             .get(&address)
-            .is_some_and(|it| it.epoch == epoch)
+            .is_some_and(|assignment| assignment.epoch == epoch)
             || (self
                 .carried
                 .get(&address)
-                .is_some_and(|it| it.epoch == epoch)
+                .is_some_and(|hosted| hosted.epoch == epoch)
                 && self
                     .may_hold
                     .as_ref()
@@ -367,10 +374,10 @@ impl Agent {
             || self
                 .assignments
                 .get(&address)
-                .is_some_and(|it| is_continued_by(it, assignment));
+                .is_some_and(|before| is_continued_by(before, assignment));
         self.carried
             .get(&address)
-            .filter(|it| it.epoch == assignment.epoch || continues)
+            .filter(|hosted| hosted.epoch == assignment.epoch || continues)
     }
 
     pub fn has_stream(&self) -> bool {
@@ -437,8 +444,10 @@ impl Agent {
     /// Whether a new stream would get the configured lease in place of a shorter one, and this one
     /// has had a grant.
     pub fn has_outdated_stream(&self, lease: Duration) -> bool {
-        let is_short = |it: &Stream| {
-            it.lease < lease && it.last_assignment_order != 0 && it.stopping_since.is_none()
+        let is_short = |stream: &Stream| {
+            stream.lease < lease
+                && stream.last_assignment_order != 0
+                && stream.stopping_since.is_none()
         };
         self.stream.as_ref().is_some_and(is_short) && self.is_covered_by_ledger(lease)
     }
@@ -471,7 +480,7 @@ impl Agent {
         let carried: BTreeMap<IpAddr, _> = report
             .carried
             .into_iter()
-            .filter_map(|it| Some((it.address.parse().ok()?, it)))
+            .filter_map(|hosted| Some((hosted.address.parse().ok()?, hosted)))
             .collect();
         let is_current = report.obeyed >= stream.last_assignment_order;
         let may_hold = self.compute_may_hold(&carried, is_current, now);
@@ -504,7 +513,7 @@ impl Agent {
         let own_addresses = report
             .own_addresses
             .iter()
-            .filter_map(|it| it.parse().ok())
+            .filter_map(|address| address.parse().ok())
             .collect();
         self.unreleased = unreleased;
 
@@ -660,13 +669,15 @@ impl Agent {
         let leased = self
             .carried
             .iter()
-            .filter(|(_, it)| it.is_leased && it.epoch != 0);
-        self.inherited = leased.map(|(address, it)| (*address, it.epoch)).collect();
+            .filter(|(_, hosted)| hosted.is_leased && hosted.epoch != 0);
+        self.inherited = leased
+            .map(|(address, hosted)| (*address, hosted.epoch))
+            .collect();
         // A static IP needs no lease, and its epoch never changes.
         let statics = self
             .carried
             .iter()
-            .filter(|(_, it)| it.epoch == 0)
+            .filter(|(_, hosted)| hosted.epoch == 0)
             .map(|(address, _)| address);
         if let Some(held) = &mut self.may_hold {
             held.extend(self.inherited.keys().chain(statics));
@@ -687,7 +698,7 @@ impl Agent {
             if let Some(before) = self
                 .assignments
                 .get(address)
-                .filter(|it| is_continued_by(it, assignment))
+                .filter(|before| is_continued_by(before, assignment))
             {
                 self.inherited.insert(*address, before.epoch);
             }
@@ -800,11 +811,11 @@ impl Agent {
         let goes_on = self
             .stream
             .as_ref()
-            .is_some_and(|it| it.stopping_since.is_none() && !it.is_of_earlier_release);
+            .is_some_and(|stream| stream.stopping_since.is_none() && !stream.is_of_earlier_release);
         let has_usual_lease = self
             .desired
             .as_ref()
-            .is_some_and(|it| it.lease == to_millis(lease));
+            .is_some_and(|session| session.lease == to_millis(lease));
         if order.lease != 0 && goes_on && has_usual_lease && self.holds_nothing() {
             order.idle_ms = IDLE_HEARTBEAT_INTERVAL
                 .as_millis()

@@ -128,8 +128,8 @@ impl Placements {
         let ranges = ranges.chain(tables.retired().iter().map(|(id, row)| (id, &row.ranges)));
         let ranges = ranges.flat_map(|(id, all)| {
             all.iter()
-                .flat_map(|it| range_to_cidrs(*it))
-                .map(move |it| (id.clone(), it))
+                .flat_map(|range| range_to_cidrs(*range))
+                .map(move |cidr| (id.clone(), cidr))
         });
         let host = |name: &Name, row: &NodeRow| Host {
             uid: row.uid.clone(),
@@ -138,8 +138,8 @@ impl Placements {
             is_ready: row.ready,
             is_drained: row.drained,
             is_cordoned: cluster
-                .and_then(|it| it.nodes.get(name))
-                .is_some_and(|it| it.cordoned),
+                .and_then(|cluster| cluster.nodes.get(name))
+                .is_some_and(|node| node.cordoned),
             is_stopped: row.fenced || row.kubelet == Kubelet::OutOfService,
         };
         let pools = tables
@@ -161,16 +161,20 @@ impl Placements {
                         .wanted
                         .subnet
                         .as_ref()
-                        .and_then(|it| it.vlan)
+                        .and_then(|subnet| subnet.vlan)
                         .unwrap_or(0),
                 },
             });
-        let steering = tables
-            .egresses()
-            .keys()
-            .map(|it| (it.clone(), holdfast_bridge::gateway::steering(ledger, it)));
+        let steering = tables.egresses().keys().map(|egress| {
+            (
+                egress.clone(),
+                holdfast_bridge::gateway::steering(ledger, egress),
+            )
+        });
         Placements {
-            steering: steering.filter(|(_, it)| !it.is_default()).collect(),
+            steering: steering
+                .filter(|(_, steering)| !steering.is_default())
+                .collect(),
             addresses: items
                 .filter_map(|(row, item)| read_egress_ip(ledger, cluster, row, item))
                 .chain(floating.iter().map(|ip| read_floating_ip(ledger, ip)))
@@ -198,15 +202,15 @@ impl Placements {
         let steered = self
             .addresses
             .iter()
-            .filter(|it| self.steering.contains_key(&it.egress));
-        steered.filter_map(|it| it.pool.as_ref()).collect()
+            .filter(|item| self.steering.contains_key(&item.egress));
+        steered.filter_map(|item| item.pool.as_ref()).collect()
     }
 
     /// The IPs of pools that have a Node, each with that Node.
     pub fn list_placed(&self) -> impl Iterator<Item = (&Item, &Name)> {
-        self.addresses.iter().filter_map(|it| {
-            if let Place::On(node) = &it.place {
-                Some((it, node))
+        self.addresses.iter().filter_map(|item| {
+            if let Place::On(node) = &item.place {
+                Some((item, node))
             } else {
                 None
             }
@@ -215,12 +219,12 @@ impl Placements {
 
     /// The IPs that the ledger can move: all but the floating ones.
     pub fn list_egress_ips(&self) -> impl Iterator<Item = &Item> {
-        self.addresses.iter().take_while(|it| !it.is_floating())
+        self.addresses.iter().take_while(|item| !item.is_floating())
     }
 
     /// Whether a pool's `nodeSelector` matches a Node.
     pub fn pool_selects_node(&self, pool: &Name, node: &Name) -> bool {
-        let pool = self.pools.iter().find(|it| it.name == *pool);
+        let pool = self.pools.iter().find(|other| other.name == *pool);
         pool.zip(self.nodes.get(node))
             .is_some_and(|(pool, host)| pool.selector.matches(&host.labels))
     }
@@ -235,8 +239,8 @@ impl Placements {
         let vlans = |host: &Host| {
             tagged
                 .iter()
-                .filter(|it| it.selector.matches(&host.labels))
-                .map(|it| it.message.vlan)
+                .filter(|pool| pool.selector.matches(&host.labels))
+                .map(|pool| pool.message.vlan)
                 .collect()
         };
         let nodes = cluster.nodes.iter().map(|(name, node)| v1::topology::Node {
@@ -248,7 +252,7 @@ impl Placements {
             self.ranges
                 .iter()
                 .filter(move |(pool, _)| pool.kind == kind)
-                .map(|(_, it)| it)
+                .map(|(_, cidr)| cidr)
         };
         v1::Topology {
             nodes: nodes.collect(),
@@ -262,8 +266,8 @@ impl Placements {
             static_ips: self
                 .addresses
                 .iter()
-                .filter(|it| matches!(it.place, Place::Static(_)))
-                .map(|it| it.address.to_string())
+                .filter(|item| matches!(item.place, Place::Static(_)))
+                .map(|item| item.address.to_string())
                 .collect(),
             named_pools: self.pools.iter().map(|pool| pool.message.clone()).collect(),
         }
@@ -358,27 +362,30 @@ fn read_egress_ip(
             "{address} is already allocated from a pool to another owner"
         )),
         None => {
-            let named = |it: &Cluster| {
-                it.static_nodes
+            let named = |cluster: &Cluster| {
+                cluster
+                    .static_nodes
                     .get(&egress)
                     .cloned()
                     .map_or(Owner::Any, Owner::Only)
             };
             Place::Static(cluster.map_or(Owner::Unknown, named))
         }
-        Some(_) => placement.map_or(Place::Nowhere, |it| Place::On(it.node.clone())),
+        Some(_) => placement.map_or(Place::Nowhere, |placement| {
+            Place::On(placement.node.clone())
+        }),
     };
     let (rate_bits_per_second, burst_bits) =
         holdfast_bridge::gateway::bandwidth(ledger, &egress).unwrap_or_default();
     let assignment = v1::Assignment {
         address: address.to_string(),
-        epoch: placement.map_or(0, |it| it.stamp.revision),
+        epoch: placement.map_or(0, |placement| placement.stamp.revision),
         egress: egress.to_string(),
         gateway: format_gateway(subnet),
         rate_bits_per_second,
         burst_bits,
         is_continued: false,
-        vlan: subnet.and_then(|it| it.vlan).unwrap_or(0),
+        vlan: subnet.and_then(|subnet| subnet.vlan).unwrap_or(0),
     };
     Some(Item {
         egress,
@@ -386,7 +393,7 @@ fn read_egress_ip(
         pool: item.pool.clone(),
         place,
         assignment,
-        at: placement.map_or(row.stamp.at, |it| it.stamp.at),
+        at: placement.map_or(row.stamp.at, |placement| placement.stamp.at),
     })
 }
 
@@ -426,7 +433,7 @@ fn read_floating_ip(ledger: &Ledger, ip: &FloatingIp) -> Item {
         epoch: ip.placed.revision,
         egress: egress.to_string(),
         gateway: format_gateway(subnet),
-        vlan: subnet.and_then(|it| it.vlan).unwrap_or(0),
+        vlan: subnet.and_then(|subnet| subnet.vlan).unwrap_or(0),
         ..v1::Assignment::default()
     };
     let place = match ip.obstacle {
@@ -448,7 +455,7 @@ fn read_floating_ip(ledger: &Ledger, ip: &FloatingIp) -> Item {
 
 fn format_gateway(subnet: Option<&Subnet>) -> String {
     subnet
-        .map(|it| format!("{}/{}", it.gateway, it.prefix_length))
+        .map(|subnet| format!("{}/{}", subnet.gateway, subnet.prefix_length))
         .unwrap_or_default()
 }
 

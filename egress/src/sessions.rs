@@ -112,14 +112,14 @@ impl Sessions {
     ) -> Sessions {
         let agents = recorded
             .into_iter()
-            .map(|(node, it)| (node, Agent::new(Some(it), now + options.election)));
+            .map(|(node, session)| (node, Agent::new(Some(session), now + options.election)));
         let agents: BTreeMap<Name, Agent> = agents.collect();
         let renewing = agents
             .values()
-            .filter(|it| !matches!(it.state(), Some(SessionState::Restarting { .. })));
+            .filter(|agent| !matches!(agent.state(), Some(SessionState::Restarting { .. })));
         Sessions {
             options,
-            previous_grants_end: renewing.map(|it| it.lost_at).fold(
+            previous_grants_end: renewing.map(|agent| agent.lost_at).fold(
                 now + options.election + with_margin(options.lease),
                 Ord::max,
             ),
@@ -193,7 +193,7 @@ impl Sessions {
             let is_assigned = |address, epoch| {
                 agent
                     .assignment_of(address)
-                    .is_some_and(|it| it.epoch == epoch)
+                    .is_some_and(|assignment| assignment.epoch == epoch)
             };
             order.hand_overs = self.moves.take_unsent(node, is_assigned);
         }
@@ -257,16 +257,17 @@ impl Sessions {
 
     /// Whether the ledger has active sessions that come from a backup and are not confirmed.
     pub fn has_sessions_of_backup(&self) -> bool {
-        let is_active = |it: &Agent| {
-            it.recorded
+        let is_active = |agent: &Agent| {
+            agent
+                .recorded
                 .as_ref()
-                .is_some_and(|it| it.state == SessionState::Active)
+                .is_some_and(|session| session.state == SessionState::Active)
         };
         self.is_recovering
             && self
                 .agents
                 .values()
-                .any(|it| it.is_unconfirmed() && is_active(it))
+                .any(|agent| agent.is_unconfirmed() && is_active(agent))
     }
 
     /// Whether this leader knows what each Node may hold, or has waited long enough for that.

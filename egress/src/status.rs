@@ -49,7 +49,7 @@ impl AddressStatus {
     fn set_faults(&mut self, item: &Item, traffic: &Traffic, now: Millis) {
         let faults: BTreeSet<_> = traffic
             .faults_of(item.address)
-            .map(|it| (it.kind, &it.message))
+            .map(|fault| (fault.kind, &fault.message))
             .collect();
         let faults: Vec<_> = faults
             .into_iter()
@@ -87,8 +87,8 @@ impl AddressStates {
     pub fn record_interruptions(&mut self, placements: &Placements, states: &[AddressState]) {
         let all = placements.addresses.iter().zip(states);
         self.interrupted.extend(
-            all.filter(|(_, it)| matches!(it, AddressState::Configuring(_)))
-                .map(|(it, _)| it.address),
+            all.filter(|(_, state)| matches!(state, AddressState::Configuring(_)))
+                .map(|(item, _)| item.address),
         );
     }
 
@@ -117,7 +117,7 @@ impl AddressStates {
         let withdrawn: Vec<_> = sessions
             .agents
             .iter()
-            .filter(|(_, it)| it.has_stream() && !it.error.is_empty())
+            .filter(|(_, agent)| agent.has_stream() && !agent.error.is_empty())
             .collect();
         let mut all = BTreeMap::new();
         for (item, state) in placements.addresses.iter().zip(states) {
@@ -155,7 +155,7 @@ impl AddressStates {
             .all
             .insert(all)
             .iter()
-            .map(|(key, it)| (key.clone(), it.to_realisation(key.1)));
+            .map(|(key, status)| (key.clone(), status.to_realisation(key.1)));
         Some(Output::Status(realised.collect()))
     }
 
@@ -168,7 +168,7 @@ impl AddressStates {
         metrics: &Metrics,
         turn: Turn,
     ) -> AddressStatus {
-        if let Some(unchanged) = before.filter(|it| it.state == state) {
+        if let Some(unchanged) = before.filter(|status| status.state == state) {
             return unchanged.clone();
         }
 
@@ -194,12 +194,16 @@ impl AddressStates {
             } else {
                 turn.wall_clock
             },
-            faults_since: before.map_or(0, |it| it.faults_since),
-            down_since: host
-                .is_none()
-                .then(|| before.and_then(|it| it.down_since).unwrap_or(turn.now)),
+            faults_since: before.map_or(0, |status| status.faults_since),
+            down_since: host.is_none().then(|| {
+                before
+                    .and_then(|status| status.down_since)
+                    .unwrap_or(turn.now)
+            }),
             last_host: host.or_else(|| before?.last_host.clone()),
-            faults: before.map(|it| it.faults.clone()).unwrap_or_default(),
+            faults: before
+                .map(|status| status.faults.clone())
+                .unwrap_or_default(),
             withdrawals: Vec::new(),
             state,
         }
@@ -214,7 +218,7 @@ impl AddressStates {
             .all
             .iter()
             .flatten()
-            .filter_map(|((_, address), it)| Some((*address, it.state.host()?)));
+            .filter_map(|((_, address), status)| Some((*address, status.state.host()?)));
         hosts.collect()
     }
 
@@ -257,8 +261,8 @@ impl AddressStates {
             ..v1::NodeSession::default()
         };
         let tied = sessions.list_tied_ips(placements);
-        let address = |((egress, address), it): (&(Name, IpAddr), &AddressStatus)| {
-            let (node, why_not) = match it.state.to_realised(*address) {
+        let address = |((egress, address), status): (&(Name, IpAddr), &AddressStatus)| {
+            let (node, why_not) = match status.state.to_realised(*address) {
                 Realised::On(node) => (node.to_string(), String::new()),
                 Realised::Impaired(node, why) => (node.to_string(), why),
                 Realised::Pending(why) | Realised::Blocked(why) => (String::new(), why),
@@ -268,22 +272,24 @@ impl AddressStates {
                 .agents
                 .get(&*node)
                 .and_then(|agent| agent.carried.get(address));
-            let (packets, bytes) = carried.map(|it| (it.packets, it.bytes)).unwrap_or_default();
+            let (packets, bytes) = carried
+                .map(|hosted| (hosted.packets, hosted.bytes))
+                .unwrap_or_default();
             let is_tied_to_node = tied.contains(&(egress, *address));
             let egress = egress.to_string();
             let address = address.to_string();
-            let warnings = it
+            let warnings = status
                 .faults
                 .iter()
                 .map(|(_, message)| message)
-                .chain(&it.withdrawals);
-            let warnings = warnings.filter(|it| **it != why_not).cloned().collect();
+                .chain(&status.withdrawals);
+            let warnings = warnings.filter(|text| **text != why_not).cloned().collect();
             v1::RealisedAddress {
                 egress,
                 address,
                 node,
                 why_not,
-                since: timestamp(it.time),
+                since: timestamp(status.time),
                 packets,
                 bytes,
                 warnings,
@@ -325,11 +331,11 @@ fn log_transition(item: &Item, before: Option<&AddressStatus>, state: &AddressSt
     let egress = item.egress.as_str();
     let address = item.address;
     let from = before
-        .and_then(|it| it.last_host.as_ref())
+        .and_then(|status| status.last_host.as_ref())
         .map(Name::as_str);
-    let after_ms = before.map(|it| to_millis(now - it.instant));
+    let after_ms = before.map(|status| to_millis(now - status.instant));
     let down_ms = before
-        .and_then(|it| it.down_since)
+        .and_then(|status| status.down_since)
         .map(|since| to_millis(now - since));
 
     match state {
@@ -360,10 +366,10 @@ fn describe_withdrawals(
     let of_pool = withdrawn.iter().filter(|(node, _)| {
         item.pool
             .as_ref()
-            .is_some_and(|it| placements.pool_selects_node(it, node))
+            .is_some_and(|pool| placements.pool_selects_node(pool, node))
     });
     of_pool
         .take(DETAILS_MAX)
-        .map(|(node, it)| format!("the agent on Node {node} has withdrawn: {}", it.error))
+        .map(|(node, agent)| format!("the agent on Node {node} has withdrawn: {}", agent.error))
         .collect()
 }

@@ -106,7 +106,7 @@ impl Term {
         loop {
             let oldest_poll = responder.oldest_poll();
             self.oldest_poll
-                .send_if_modified(|it| std::mem::replace(it, oldest_poll) != oldest_poll);
+                .send_if_modified(|last| std::mem::replace(last, oldest_poll) != oldest_poll);
 
             let event = tokio::select! {
                 Some(event) = events.recv() => event,
@@ -144,7 +144,7 @@ impl Term {
                 } => {
                     renewal = renewer
                         .begin_renewal(stream, &report, Instant::now())
-                        .map(|it| (stream, it));
+                        .map(|renewal| (stream, renewal));
                     if !responder.has_stream(stream)
                         || (renewal.is_none() && requests.capacity() < QUEUE_MAX / 2)
                     {
@@ -165,16 +165,18 @@ impl Term {
                 } => Request::Input(Input::Closed { node, stream }),
                 Event::Describe(answer) => {
                     let view = self.gateway.view.clone();
-                    Request::Query(Box::new(move |it| {
-                        drop(answer.send(it.describe(view.selected_pods(), Instant::now())));
+                    Request::Query(Box::new(move |coordinator| {
+                        drop(
+                            answer.send(coordinator.describe(view.selected_pods(), Instant::now())),
+                        );
                     }))
                 }
                 Event::Explain {
                     pod,
                     destination,
                     answer,
-                } => Request::Query(Box::new(move |it| {
-                    drop(answer.send(it.explain_pod(&pod, destination, Instant::now())));
+                } => Request::Query(Box::new(move |coordinator| {
+                    drop(answer.send(coordinator.explain_pod(&pod, destination, Instant::now())));
                 })),
             };
             requests.send(request).await.ok()?;
@@ -263,9 +265,9 @@ impl Term {
                 .chain(changes.map(Request::Input))
             {
                 match request {
-                    Request::Input(it) => {
+                    Request::Input(input) => {
                         coordinator.handle_input(
-                            it,
+                            input,
                             |uid| gateway.view.runs_on_host(uid),
                             Instant::now(),
                         );
@@ -307,11 +309,11 @@ impl Term {
         } else {
             SMALL_CLUSTER
         };
-        self.node.read(|it| {
+        self.node.read(|ledger| {
             Coordinator::new(
                 options,
                 metrics,
-                it,
+                ledger,
                 cluster_id,
                 small,
                 rand::random(),

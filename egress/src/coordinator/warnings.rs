@@ -19,7 +19,7 @@ impl Coordinator {
             self.sessions
                 .agents
                 .get(node)
-                .is_some_and(|it| it.is_leased() || it.has_stream())
+                .is_some_and(|agent| agent.is_leased() || agent.has_stream())
         };
         self.traffic.retain_nodes(is_reporting);
         let agentless = self
@@ -32,7 +32,7 @@ impl Coordinator {
             self.ended_sessions.get(node).is_some_and(|ended| {
                 self.placements
                     .list_placed()
-                    .any(|(it, _)| it.address == address && it.assignment.epoch > *ended)
+                    .any(|(item, _)| item.address == address && item.assignment.epoch > *ended)
             })
         };
         self.has_changed |= self.traffic.update_faults(
@@ -77,16 +77,16 @@ impl Coordinator {
 
     /// Finds the Nodes on which Calico has autodetected an egress IP as the Node's IP.
     pub(super) fn check_calico_addresses(&mut self) {
-        let nodes = self.cluster.iter().flat_map(|it| &it.nodes);
+        let nodes = self.cluster.iter().flat_map(|cluster| &cluster.nodes);
         let detected: BTreeMap<_, _> = nodes
-            .flat_map(|(node, it)| it.calico_addresses.iter().map(move |ip| (ip, node)))
+            .flat_map(|(node, listed)| listed.calico_addresses.iter().map(move |ip| (ip, node)))
             .collect();
         let pooled = self
             .placements
             .addresses
             .iter()
-            .filter(|it| !matches!(it.place, Place::Static(_)));
-        let warnings = pooled.filter_map(|it| detected.get_key_value(&it.address)).map(|(ip, node)| {
+            .filter(|item| !matches!(item.place, Place::Static(_)));
+        let warnings = pooled.filter_map(|item| detected.get_key_value(&item.address)).map(|(ip, node)| {
             let warning = format!(
                 "Calico takes egress IP {ip} for this Node's address, which can cut off its Pods: set Calico's IP \
                  autodetection method to kubernetes-internal-ip"
@@ -109,19 +109,19 @@ impl Coordinator {
         let before = self
             .health
             .latest_report(node)
-            .map_or(&[][..], |it| &it.warnings);
+            .map_or(&[][..], |health| &health.warnings);
         let now = report
             .health
             .iter()
-            .filter(|it| it.warnings.len() > before.len())
-            .flat_map(|it| &it.warnings);
+            .filter(|health| health.warnings.len() > before.len())
+            .flat_map(|health| &health.warnings);
         let had_trouble = self
             .sessions
             .agents
             .get(node)
-            .is_some_and(|it| !it.error.is_empty());
-        let trouble = Some(&report.trouble).filter(|it| !it.is_empty() && !had_trouble);
-        let new = now.filter(|it| !before.contains(it)).chain(trouble);
+            .is_some_and(|agent| !agent.error.is_empty());
+        let trouble = Some(&report.trouble).filter(|text| !text.is_empty() && !had_trouble);
+        let new = now.filter(|text| !before.contains(text)).chain(trouble);
         self.outputs
             .extend(new.map(|text| Output::Notice(Notice::Warning(node.clone(), text.clone()))));
     }

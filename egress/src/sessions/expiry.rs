@@ -37,11 +37,11 @@ impl Sessions {
 
         self.poll_idle_agents(now);
         self.schedule_next_check(now);
-        self.agents.retain(|_, it| {
-            it.has_stream()
-                || [&it.desired, &it.recorded, &it.proposed]
+        self.agents.retain(|_, agent| {
+            agent.has_stream()
+                || [&agent.desired, &agent.recorded, &agent.proposed]
                     .iter()
-                    .any(|it| it.is_some())
+                    .any(|session| session.is_some())
         });
 
         let is_mass_failure = self.detect_mass_failure(now);
@@ -54,11 +54,10 @@ impl Sessions {
         let lease = self.options.lease;
         if self.watchlist.try_begin_roll_call(&self.agents, lease, now) {
             let agents = self.agents.iter_mut();
-            self.pending_orders.extend(
-                agents.filter_map(|(node, it)| {
-                    it.request_heartbeat(lease, now).then(|| node.clone())
-                }),
-            );
+            self.pending_orders
+                .extend(agents.filter_map(|(node, agent)| {
+                    agent.request_heartbeat(lease, now).then(|| node.clone())
+                }));
         }
     }
 
@@ -67,8 +66,8 @@ impl Sessions {
         let suspicions = self
             .agents
             .values()
-            .filter(|it| it.is_leased())
-            .map(|it| it.suspicion_deadline(lease));
+            .filter(|agent| agent.is_leased())
+            .map(|agent| agent.suspicion_deadline(lease));
         self.next_expiry_check =
             suspicions.fold(now + SCAN_INTERVAL_MAX.min(lease / 3), Instant::min);
     }
@@ -84,13 +83,18 @@ impl Sessions {
         let are_many = |some: usize| some >= 2 && some * 100 >= all * self.options.vanish_share;
 
         // Agents that fall silent together are lost up to a heartbeat apart.
-        let ends_now =
-            |it: &Agent| it.lost_at < now + with_margin(lease) / 2 && now < it.lost_at + lease;
-        let is_mass_failure = are_many(count(&|it| {
-            (it.is_active() || has_vanished(it)) && ends_now(it)
+        let ends_now = |agent: &Agent| {
+            agent.lost_at < now + with_margin(lease) / 2 && now < agent.lost_at + lease
+        };
+        let is_mass_failure = are_many(count(&|agent| {
+            (agent.is_active() || has_vanished(agent)) && ends_now(agent)
         }));
 
-        if is_mass_failure || are_many(count(&|it| has_vanished(it) || it.is_presumed_idle())) {
+        if is_mass_failure
+            || are_many(count(&|agent| {
+                has_vanished(agent) || agent.is_presumed_idle()
+            }))
+        {
             self.last_mass_failure = now;
         }
         is_mass_failure
@@ -102,8 +106,8 @@ impl Sessions {
         let last_end = self
             .agents
             .values()
-            .filter(|it| has_expired(it, now))
-            .map(|it| it.lost_at)
+            .filter(|agent| has_expired(agent, now))
+            .map(|agent| agent.lost_at)
             .max();
         let has_confirmed_sets =
             self.witnesses
@@ -174,7 +178,7 @@ impl Sessions {
         let overdue = self
             .agents
             .iter()
-            .filter(|(_, it)| it.is_leased() && now >= it.lost_at + OVERDUE_THRESHOLD);
+            .filter(|(_, agent)| agent.is_leased() && now >= agent.lost_at + OVERDUE_THRESHOLD);
         let overdue: BTreeSet<Name> = overdue.map(|(node, _)| node.clone()).collect();
 
         let mut remedy = String::new();

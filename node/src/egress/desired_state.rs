@@ -57,7 +57,7 @@ impl DesiredState {
             && self
                 .assignments
                 .get(&source)
-                .is_some_and(|it| it.epoch != 0 && it.egress != egress)
+                .is_some_and(|assignment| assignment.epoch != 0 && assignment.egress != egress)
     }
 
     /// Whether the leader has withdrawn the assignment of this epoch.
@@ -66,7 +66,7 @@ impl DesiredState {
             && self
                 .assignments
                 .get(&address)
-                .is_none_or(|it| it.epoch != epoch)
+                .is_none_or(|assignment| assignment.epoch != epoch)
     }
 
     fn apply_floating_update(&mut self, update: v1::FloatingUpdate) {
@@ -98,15 +98,17 @@ impl DesiredState {
 
     pub fn apply_order(&mut self, order: v1::NodeOrder) {
         if let Some(assignments) = order.assignments {
-            self.assignments = key_by_address(assignments.items, |it| &it.address).collect();
+            self.assignments =
+                key_by_address(assignments.items, |assignment| &assignment.address).collect();
             self.has_assignments = true;
-            self.hand_overs.retain(|address, it| {
+            self.hand_overs.retain(|address, received| {
                 self.assignments
                     .get(address)
-                    .is_some_and(|now| now.epoch == it.epoch)
+                    .is_some_and(|now| now.epoch == received.epoch)
             });
         }
-        for (address, hand_over) in key_by_address(order.hand_overs, |it| &it.address) {
+        for (address, hand_over) in key_by_address(order.hand_overs, |hand_over| &hand_over.address)
+        {
             if let Some(assignment) = self.assignments.get(&address) {
                 self.hand_overs.insert(
                     address,
@@ -117,10 +119,14 @@ impl DesiredState {
         if let Some(topology) = order.topology {
             let tagged = topology.nodes.iter().filter(|node| !node.vlans.is_empty());
             self.vlans = tagged
-                .map(|it| {
+                .map(|node| {
                     (
-                        it.name.clone(),
-                        it.vlans.iter().copied().filter_map(parse_vlan_id).collect(),
+                        node.name.clone(),
+                        node.vlans
+                            .iter()
+                            .copied()
+                            .filter_map(parse_vlan_id)
+                            .collect(),
                     )
                 })
                 .collect();
@@ -132,11 +138,11 @@ impl DesiredState {
             self.networks = parse_all(&topology.networks);
             self.pools = parse_all(&topology.pools);
             self.static_ips = parse_all(&topology.static_ips);
-            let pool = |it: v1::topology::Pool| Pool {
-                addresses: parse_all(&it.addresses),
-                gateway: it.gateway.parse().ok(),
-                vlan: parse_vlan_id(it.vlan),
-                name: it.name,
+            let pool = |pool: v1::topology::Pool| Pool {
+                addresses: parse_all(&pool.addresses),
+                gateway: pool.gateway.parse().ok(),
+                vlan: parse_vlan_id(pool.vlan),
+                name: pool.name,
             };
             self.named_pools = topology.named_pools.into_iter().map(pool).collect();
         }
@@ -151,7 +157,7 @@ impl DesiredState {
             self.routes.remove(&address);
         }
         self.routes
-            .extend(key_by_address(order.routes, |it| &it.address));
+            .extend(key_by_address(order.routes, |route| &route.address));
     }
 }
 

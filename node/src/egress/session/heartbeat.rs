@@ -53,7 +53,7 @@ impl Session {
             obeyed: stream.last_enforced,
             ..plane_status.report.clone()
         };
-        let known: BTreeSet<_> = key_by_address(&report.carried, |it| &it.address)
+        let known: BTreeSet<_> = key_by_address(&report.carried, |hosted| &hosted.address)
             .map(|(address, _)| address)
             .collect();
         for (address, &epoch) in self
@@ -70,13 +70,13 @@ impl Session {
         }
 
         let has_earlier_lease = !stream.has_granted && self.fence.is_leased();
-        for it in &mut report.carried {
-            let is_allowed = it
+        for hosted in &mut report.carried {
+            let is_allowed = hosted
                 .address
                 .parse()
                 .is_ok_and(|address| self.fence.allowed_ips().contains_key(&address));
-            it.is_leased = is_allowed && has_earlier_lease;
-            it.is_released = !is_allowed && self.fence.is_committed();
+            hosted.is_leased = is_allowed && has_earlier_lease;
+            hosted.is_released = !is_allowed && self.fence.is_committed();
         }
 
         let last = self
@@ -106,7 +106,7 @@ impl Session {
             report.route_digests = self
                 .route_digests
                 .as_ref()
-                .filter(|it| it.by_address.len() <= DIGESTS_MAX)
+                .filter(|digests| digests.by_address.len() <= DIGESTS_MAX)
                 .cloned();
             report.topology_digests = self.topology.digests();
         }

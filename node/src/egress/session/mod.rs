@@ -202,7 +202,7 @@ impl Session {
         self.outputs.extend(
             self.fence
                 .take_transaction()
-                .map(|it| Output::Commit(Some(it))),
+                .map(|desired| Output::Commit(Some(desired))),
         );
         self.update_data_plane(now);
         self.outputs.extend(
@@ -226,15 +226,18 @@ impl Session {
 
     pub fn next_timer(&self) -> Instant {
         if self.is_idle() && self.stopping.is_none() && self.commit_failures.is_none() {
-            let due = self.stream.as_ref().and_then(|it| it.pace.idle_until());
+            let due = self
+                .stream
+                .as_ref()
+                .and_then(|stream| stream.pace.idle_until());
             let earliest = self.next_tick + IDLE_TICK;
-            return due.map_or(earliest, |it| it.max(earliest));
+            return due.map_or(earliest, |due| due.max(earliest));
         }
         let lapse = self
             .fence
             .lease_end()
             .filter(|_| self.is_leased && !self.is_idle());
-        lapse.map_or(self.next_tick, |it| it.min(self.next_tick))
+        lapse.map_or(self.next_tick, |lapse| lapse.min(self.next_tick))
     }
 
     pub fn fence(&self) -> &Fence {
@@ -279,7 +282,10 @@ impl Session {
     }
 
     fn handle_tick(&mut self, now: Instant) {
-        let lease = self.fence.lease_durations().map(|it| it.regular);
+        let lease = self
+            .fence
+            .lease_durations()
+            .map(|durations| durations.regular);
         self.next_tick = now + Pace::heartbeat(lease.unwrap_or(Duration::MAX));
         if self.commit_failures.is_some() {
             self.outputs.push(Output::Commit(None));

@@ -35,8 +35,8 @@ impl Session {
             self.idle_until = (take(&mut order.idle_ms) != 0).then(|| stream.pace.deadline());
         }
         if let Some(all) = &order.assignments {
-            let carried: Epochs = key_by_address(&all.items, |it| &it.address)
-                .map(|(at, it)| (at, it.epoch))
+            let carried: Epochs = key_by_address(&all.items, |assignment| &assignment.address)
+                .map(|(at, assignment)| (at, assignment.epoch))
                 .collect();
             self.fence.set_allowed_ips(carried);
             self.outbox.set_awaited(&all.awaited_hand_overs);
@@ -70,13 +70,13 @@ impl Session {
             order
                 .routes
                 .iter()
-                .map(|it| (it.address.clone(), digest_route(it))),
+                .map(|route| (route.address.clone(), digest_route(route))),
         );
     }
 
     pub(super) fn handle_commit(&mut self, written: io::Result<CommittedFence>) {
         let before = self.fence.allowed_ips().len();
-        match written.and_then(|it| self.fence.handle_commit(it)) {
+        match written.and_then(|committed| self.fence.handle_commit(committed)) {
             Ok(has_new_rules) => {
                 self.commit_failures = None;
                 self.restart_lease.take_if(|_| has_new_rules);

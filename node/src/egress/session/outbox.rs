@@ -48,21 +48,23 @@ impl Outbox {
 
     pub fn begin_stream(&mut self, welcome: &v1::Welcome) {
         self.limit = welcome.hand_over_max;
-        self.is_repeating |= self.kept.values().any(|it| it.is_sent);
-        self.kept.values_mut().for_each(|it| it.is_sent = false);
+        self.is_repeating |= self.kept.values().any(|entry| entry.is_sent);
+        self.kept
+            .values_mut()
+            .for_each(|entry| entry.is_sent = false);
     }
 
     pub fn set_awaited(&mut self, awaited: &BTreeMap<String, u64>) {
         self.awaited.clone_from(awaited);
         self.kept
-            .retain(|address, it| !it.is_sent || awaited.contains_key(address));
+            .retain(|address, entry| !entry.is_sent || awaited.contains_key(address));
     }
 
     /// The hand-overs for the next report.
     pub fn take_unsent(&mut self) -> Vec<v1::HandOver> {
-        let unsent = self.kept.extract_if(.., |_, it| !it.is_sent);
+        let unsent = self.kept.extract_if(.., |_, entry| !entry.is_sent);
         let (expiries, mut hand_overs): (BTreeMap<_, _>, Vec<_>) = unsent
-            .map(|(address, it)| ((address, it.expires), it.hand_over))
+            .map(|(address, entry)| ((address, entry.expires), entry.hand_over))
             .unzip();
 
         let is_earlier_leader = self.limit == 0;
@@ -108,10 +110,14 @@ impl Outbox {
     pub fn take_discarded(&mut self, now: Instant) -> Vec<Discarded> {
         let expired: Vec<_> = self
             .kept
-            .extract_if(.., |_, it| now >= it.expires)
+            .extract_if(.., |_, entry| now >= entry.expires)
             .collect();
-        for (address, it) in expired {
-            self.discard(&address, it.hand_over.connections.len(), "unacknowledged");
+        for (address, entry) in expired {
+            self.discard(
+                &address,
+                entry.hand_over.connections.len(),
+                "unacknowledged",
+            );
         }
         std::mem::take(&mut self.discarded)
     }
@@ -148,7 +154,7 @@ fn an_earlier_leader_gets_a_whole_hand_over_or_none() {
             outbox
                 .take_discarded(now + HAND_OVER_LIFETIME)
                 .iter()
-                .map(|it| it.connections)
+                .map(|discarded| discarded.connections)
                 .sum::<usize>(),
             discarded
         );
