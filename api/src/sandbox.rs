@@ -19,7 +19,7 @@ pub fn renamed(container_id: &str, random: u32) -> String {
 /// The `CNI_CONTAINERID` in the name of a container.
 pub fn container_id(name: &str) -> &str {
     let is_suffix =
-        |digits: &str| digits.len() == 8 && digits.bytes().all(|it| it.is_ascii_hexdigit());
+        |digits: &str| digits.len() == 8 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     name.rsplit_once(READDED_INFIX)
         .filter(|(_, digits)| is_suffix(digits))
         .map_or(name, |(id, _)| id)

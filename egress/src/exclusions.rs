@@ -80,7 +80,7 @@ fn select_excluded_nodes<'a>(
     for (node, host) in placements
         .nodes
         .iter()
-        .filter(|(_, it)| !it.is_drained && pool.selector.matches(&it.labels))
+        .filter(|(_, host)| !host.is_drained && pool.selector.matches(&host.labels))
     {
         let Some(agent) = agents
             .get(node)
@@ -92,7 +92,7 @@ fn select_excluded_nodes<'a>(
             placements
                 .exclusions
                 .get(node)
-                .is_some_and(|it| it.contains(&pool.name))
+                .is_some_and(|pools| pools.contains(&pool.name))
         };
         let is_gateway_unreachable = health.is_gateway_unreachable(node, &pool.name);
         let is_faulty = match health.latest_report(node) {
@@ -104,8 +104,8 @@ fn select_excluded_nodes<'a>(
         };
         // A CNI's agent restarts without disturbing traffic, so the Node's present IPs stay.
         let hosts_pool = || {
-            placements.list_placed().any(|(it, host)| {
-                host == node && !it.is_floating() && it.pool.as_ref() == Some(&pool.name)
+            placements.list_placed().any(|(item, host)| {
+                host == node && !item.is_floating() && item.pool.as_ref() == Some(&pool.name)
             })
         };
         let takes_no_ips =
@@ -133,7 +133,7 @@ fn select_excluded_nodes<'a>(
     };
     let needed = placements
         .list_egress_ips()
-        .filter(|it| it.pool.as_ref() == Some(&pool.name) && needs_room(&it.place));
+        .filter(|item| item.pool.as_ref() == Some(&pool.name) && needs_room(&item.place));
     let room = |(node, capacity): &(&'a Name, usize)| {
         repeat_n(
             *node,

@@ -22,6 +22,26 @@ use crate::routes::{Routes, describe_old_agent};
 use crate::status::AddressStates;
 use crate::traffic::Traffic;
 
+/// Whether a Node has applied its rule for a Pod.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RuleState {
+    Confirmed,
+    Pending,
+    /// Its agent does not confirm rules.
+    Unknown,
+}
+
+impl RuleState {
+    /// The value of `EgressPath.rule`.
+    fn name(self) -> &'static str {
+        match self {
+            RuleState::Confirmed => "yes",
+            RuleState::Pending => "pending",
+            RuleState::Unknown => "unknown",
+        }
+    }
+}
+
 /// The leader's state that an explanation needs.
 pub struct Explainer<'a> {
     pub cluster: &'a Cluster,
@@ -39,11 +59,11 @@ impl Explainer<'_> {
     /// The Pod's Node applies a floating IP in the place of the routes.
     fn build_floating_route(&self, node: &Name, address: IpAddr) -> Option<v1::DestinationRoute> {
         let uid = self.routes.build_route(address)?.pod_uid;
-        let item = self.placements.addresses.iter().find(|it| {
-            it.address.is_ipv4() == address.is_ipv4()
+        let item = self.placements.addresses.iter().find(|item| {
+            item.address.is_ipv4() == address.is_ipv4()
                 && self
                     .floating
-                    .get(it.address)
+                    .get(item.address)
                     .is_some_and(|target| target.uid == uid)
         })?;
         Some(v1::DestinationRoute {
@@ -59,7 +79,7 @@ impl Explainer<'_> {
         let addresses = pod
             .addresses
             .iter()
-            .filter(|it| destination.is_none_or(|to| to.is_ipv4() == it.is_ipv4()));
+            .filter(|ip| destination.is_none_or(|to| to.is_ipv4() == ip.is_ipv4()));
         let paths: Vec<v1::EgressPath> = addresses
             .flat_map(|address| self.explain_paths(pod, *address, destination))
             .collect();
@@ -139,14 +159,10 @@ impl Explainer<'_> {
         let egress_node = route.egress_node.as_str();
         let egress = (!route.egress.is_empty()).then(|| Name::from(route.egress.as_str()));
         let exempt = destination.and_then(|to| self.find_exemption(node, address, to));
-        let rule = match self.has_rule(node, address) {
-            Some(true) => "yes",
-            Some(false) => "pending",
-            None => "unknown",
-        };
+        let rule = self.find_rule_state(node, address);
         let tunnel = match self.health.latest_report(node) {
             _ if exempt.is_some() || egress_node.is_empty() || egress_node == &**node => "unused",
-            Some(health) if health.reached.iter().any(|it| it == egress_node) => "up",
+            Some(health) if health.reached.iter().any(|peer| peer == egress_node) => "up",
             _ if self
                 .health
                 .unreachable_peers(node, self.now)
@@ -156,9 +172,10 @@ impl Explainer<'_> {
             }
             _ => "unknown",
         };
+
         let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
         let mut verdict = match (&egress, route.source.parse()) {
-            _ if (rule == "pending" && self.routes.is_connected(node))
+            _ if (rule == RuleState::Pending && self.routes.is_connected(node))
                 || self.traffic.rule_error(node).is_some() =>
             {
                 self.explain_missing_rule(node)
@@ -187,10 +204,12 @@ impl Explainer<'_> {
                 }
             }
             (Some(egress), Ok(source)) => match self.states.realised_state(egress, source) {
-                Some(Realised::On(host)) if self.has_rule(&host, address) == Some(false) => {
+                Some(Realised::On(host))
+                    if self.find_rule_state(&host, address) == RuleState::Pending =>
+                {
                     format!("The Egress Node {host} has not confirmed its rule for this Pod yet.")
                 }
-                Some(Realised::On(_)) if rule == "unknown" => {
+                Some(Realised::On(_)) if rule == RuleState::Unknown => {
                     format!(
                         "The agent on Node {node} is too old to confirm that it applies SNAT to {source}."
                     )
@@ -215,13 +234,14 @@ impl Explainer<'_> {
         if let Some(source) = route.source.parse().ok().filter(|_| exempt.is_none()) {
             verdict.extend(
                 self.list_warnings(node, source, destination)
-                    .map(|it| format!(" Warning: {it}.")),
+                    .map(|warning| format!(" Warning: {warning}.")),
             );
         }
+
         let mut path = v1::EgressPath {
             pod_address: address.to_string(),
             verdict,
-            rule: rule.to_owned(),
+            rule: rule.name().to_owned(),
             tunnel: tunnel.to_owned(),
             egress: route.egress,
             destinations: route.destinations,
@@ -240,10 +260,10 @@ impl Explainer<'_> {
                 [path.source_ports, path.shared_ports] =
                     [route.port_block, shared_block].map(|block| {
                         let ports = SourcePorts::of(block)
-                            .filter(|_| rule == "yes")
-                            .map(|it| it.unprivileged);
+                            .filter(|_| rule == RuleState::Confirmed)
+                            .map(|ports| ports.unprivileged);
                         ports
-                            .map(|it| format!("{}-{}", it.start(), it.end()))
+                            .map(|range| format!("{}-{}", range.start(), range.end()))
                             .unwrap_or_default()
                     });
                 path.source = route.source;
@@ -253,10 +273,12 @@ impl Explainer<'_> {
         path
     }
 
-    fn has_rule(&self, node: &Name, pod: IpAddr) -> Option<bool> {
-        self.routes
-            .is_applied(node, pod)
-            .map(|is_applied| is_applied && self.traffic.rule_error(node).is_none())
+    fn find_rule_state(&self, node: &Name, pod: IpAddr) -> RuleState {
+        match self.routes.is_applied(node, pod) {
+            Some(true) if self.traffic.rule_error(node).is_none() => RuleState::Confirmed,
+            Some(_) => RuleState::Pending,
+            None => RuleState::Unknown,
+        }
     }
 
     fn explain_missing_rule(&self, node: &str) -> String {
@@ -277,13 +299,17 @@ impl Explainer<'_> {
         source: IpAddr,
         destination: Option<IpAddr>,
     ) -> impl Iterator<Item = String> {
-        let faults = self.traffic.faults_of(source).filter(move |it| {
-            !self.traffic.is_outage(source, it) && it.pod_node.as_ref().is_none_or(|it| it == node)
+        let faults = self.traffic.faults_of(source).filter(move |fault| {
+            !self.traffic.is_outage(source, fault)
+                && fault
+                    .pod_node
+                    .as_ref()
+                    .is_none_or(|pod_node| pod_node == node)
         });
         let peer = destination
             .and_then(|to| self.routes.pod_name(to))
             .map(|pod| format!("the destination is Pod {pod}, but is not exempt: add the CNI's Pod CIDR to --egress-except"));
-        faults.map(|it| it.message.clone()).chain(peer)
+        faults.map(|fault| fault.message.clone()).chain(peer)
     }
 
     /// A sentence on how the egress IP was chosen, with a leading space. Empty for the default
@@ -294,7 +320,7 @@ impl Explainer<'_> {
             self.placements
                 .steering
                 .get(egress)
-                .map(|it| it.balance)
+                .map(|steering| steering.balance)
                 .unwrap_or_default(),
             zone(node),
         ) {
@@ -324,44 +350,49 @@ impl Explainer<'_> {
             IpAddr::V4(to) => to.is_link_local() || to >= Ipv4Addr::new(224, 0, 0, 0),
             IpAddr::V6(to) => to.is_unicast_link_local() || to.is_multicast(),
         };
-        let within = |networks: &[IpNet]| networks.iter().copied().find(|it| it.contains(&to));
+        let within = |networks: &[IpNet]| {
+            networks
+                .iter()
+                .copied()
+                .find(|network| network.contains(&to))
+        };
         let reported = |list: fn(&v1::NodeHealth) -> &Vec<String>| {
             self.health
                 .latest_report(node)
                 .into_iter()
                 .flat_map(list)
-                .filter_map(|it| it.parse().ok())
-                .find(|it: &IpNet| it.contains(&to))
+                .filter_map(|cidr| cidr.parse().ok())
+                .find(|network: &IpNet| network.contains(&to))
         };
         let is_bridged = self
             .health
             .latest_report(node)
-            .is_some_and(|it| it.bridged_pods.contains(&pod.to_string()));
+            .is_some_and(|report| report.bridged_pods.contains(&pod.to_string()));
         let reasons = [
             is_on_link.then(|| "a link-local, multicast or broadcast address".to_owned()),
             within(&self.cluster.services)
-                .map(|it| format!("in the Service CIDR {it}; the Egress still applies to endpoints outside the cluster")),
+                .map(|cidr| format!("in the Service CIDR {cidr}; the Egress still applies to endpoints outside the cluster")),
             self.cluster
                 .nodes
                 .iter()
-                .find(|(_, it)| it.addresses.contains(&to))
+                .find(|(_, host)| host.addresses.contains(&to))
                 .map(|(name, _)| format!("an address of Node {name}")),
-            within(&self.cluster.networks).map(|it| format!("in the Pod CIDR {it}")),
+            within(&self.cluster.networks).map(|cidr| format!("in the Pod CIDR {cidr}")),
             self.placements
                 .ranges
                 .iter()
-                .find(|(_, it)| it.contains(&to))
+                .find(|(_, range)| range.contains(&to))
                 .map(|(pool, _)| match pool.kind {
                     PoolKind::IpPool => format!("in a range of {pool}, so it counts as a Pod IP"),
                     PoolKind::ExternalIpPool => {
                         format!("in a range of {pool}, so it counts as an egress IP, even if it is unused")
                     }
                 }),
-            reported(|it| &it.except)
-                .map(|it| format!("in {it}, which is in the agent's --egress-except")),
-            reported(|it| &it.bridged_lans)
+            reported(|report| &report.except)
+                .map(|cidr| format!("in {cidr}, which is in the agent's --egress-except")),
+            reported(|report| &report.bridged_lans)
                 .filter(|_| is_bridged)
-                .map(|it| format!("in {it}, the LAN that the Pod is bridged to")),
+                .map(|lan| format!("in {lan}, the LAN that the Pod is bridged to")),
         ];
         reasons
             .into_iter()
@@ -377,9 +408,9 @@ fn longest_match(routes: Vec<v1::DestinationRoute>, to: IpAddr) -> Option<v1::De
         let cidrs = route
             .destinations
             .iter()
-            .filter_map(|it| it.parse::<IpNet>().ok());
+            .filter_map(|cidr| cidr.parse::<IpNet>().ok());
         let longest = cidrs
-            .filter(|it| it.contains(&to))
+            .filter(|cidr| cidr.contains(&to))
             .max_by_key(IpNet::prefix_len)?;
         Some((longest, route))
     });

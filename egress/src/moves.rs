@@ -80,8 +80,8 @@ impl Moves {
     /// Ends the moves that the ledger has overtaken. `placed` returns the epoch of an IP's
     /// placement.
     pub fn end_obsolete(&mut self, placed: impl Fn(IpAddr) -> Option<u64>) {
-        let is_obsolete = |address: &IpAddr, it: &mut Move| {
-            placed(*address).is_none_or(|now| now != it.epoch && it.may_be_assigned)
+        let is_obsolete = |address: &IpAddr, planned: &mut Move| {
+            placed(*address).is_none_or(|now| now != planned.epoch && planned.may_be_assigned)
         };
 
         for (_, ended) in self.by_ip.extract_if(.., is_obsolete) {
@@ -110,47 +110,57 @@ impl Moves {
                 .entry(address)
                 .or_insert_with(|| Move::new(holder.clone(), epoch, now));
         }
-        let Some(it) = self
+        let Some(planned) = self
             .by_ip
             .get_mut(&address)
-            .filter(|it| !it.leads_to(to) || it.epoch != epoch)
+            .filter(|planned| !planned.leads_to(to) || planned.epoch != epoch)
         else {
             return false;
         };
 
-        info!(%address, from = %it.from, %to, epoch, "moving an egress IP");
-        it.to = Some(to.clone());
-        it.epoch = epoch;
-        it.has_answered = false;
+        info!(%address, from = %planned.from, %to, epoch, "moving an egress IP");
+        planned.to = Some(to.clone());
+        planned.epoch = epoch;
+        planned.has_answered = false;
         true
     }
 
     /// Records a Node's report. Returns whether a move has waited for it.
     pub fn record_report(&mut self, node: &Name) -> bool {
         let mut was_awaited = false;
-        for it in self.by_ip.values_mut().filter(|it| it.leads_to(node)) {
-            was_awaited |= !std::mem::replace(&mut it.has_answered, true);
+        for planned in self
+            .by_ip
+            .values_mut()
+            .filter(|planned| planned.leads_to(node))
+        {
+            was_awaited |= !std::mem::replace(&mut planned.has_answered, true);
         }
         was_awaited
     }
 
     pub fn has_answer(&self, address: IpAddr) -> bool {
-        self.by_ip.get(&address).is_none_or(|it| it.has_answered)
+        self.by_ip
+            .get(&address)
+            .is_none_or(|planned| planned.has_answered)
     }
 
     /// Logs why an IP stays on its holder, once for each reason.
     pub fn record_obstacle(&mut self, address: IpAddr, why: String, now: Instant) {
-        if let Some(it) = self.by_ip.get_mut(&address).filter(|it| it.obstacle != why) {
-            let waited_ms = to_millis(now - it.began);
-            info!(%address, node = %it.from, why, waited_ms, "the egress IP stays until its next Node is ready");
-            it.obstacle = why;
+        if let Some(planned) = self
+            .by_ip
+            .get_mut(&address)
+            .filter(|planned| planned.obstacle != why)
+        {
+            let waited_ms = to_millis(now - planned.began);
+            info!(%address, node = %planned.from, why, waited_ms, "the egress IP stays until its next Node is ready");
+            planned.obstacle = why;
         }
     }
 
     pub fn record_assignment(&mut self, address: IpAddr) {
         self.by_ip
             .entry(address)
-            .and_modify(|it| it.may_be_assigned = true);
+            .and_modify(|planned| planned.may_be_assigned = true);
     }
 
     /// Ends the move of an IP that its next Node hosts.
@@ -170,12 +180,16 @@ impl Moves {
             self.by_ip.entry(address).or_insert(continued);
         }
 
-        match self.by_ip.get_mut(&address).filter(|it| it.from == *node) {
+        match self
+            .by_ip
+            .get_mut(&address)
+            .filter(|planned| planned.from == *node)
+        {
             // Each new stream repeats it.
             Some(Move {
                 hand_over: Some(_), ..
             }) => {}
-            Some(it) => it.hand_over = Some(accept(node, message, now)),
+            Some(planned) => planned.hand_over = Some(accept(node, message, now)),
             None => discard(&self.metrics, &message, "no other Node takes the IP"),
         }
     }
@@ -187,17 +201,17 @@ impl Moves {
             || self
                 .by_ip
                 .get(&address)
-                .is_some_and(|it| it.hand_over.is_none())
+                .is_some_and(|planned| planned.hand_over.is_none())
         {
             discard(&self.metrics, message, "the IP has moved without them");
         }
     }
 
     pub fn expire_hand_overs(&mut self, now: Instant) {
-        for it in self.by_ip.values_mut() {
-            if let Some(expired) = it
+        for planned in self.by_ip.values_mut() {
+            if let Some(expired) = planned
                 .hand_over
-                .take_if(|it| now >= it.received + HAND_OVER_LIFETIME)
+                .take_if(|hand_over| now >= hand_over.received + HAND_OVER_LIFETIME)
             {
                 discard(
                     &self.metrics,
@@ -212,16 +226,24 @@ impl Moves {
     pub fn list_departures(&self, node: &Name) -> impl Iterator<Item = (IpAddr, u64)> {
         self.by_ip
             .iter()
-            .filter(move |(_, it)| it.from == *node)
-            .map(|(address, it)| (*address, it.epoch))
+            .filter(move |(_, planned)| planned.from == *node)
+            .map(|(address, planned)| (*address, planned.epoch))
     }
 
     /// A Node has a new stream, on which it must answer again, and get its hand-overs again.
     pub fn reset_stream(&mut self, node: &Name) {
-        for it in self.by_ip.values_mut().filter(|it| it.leads_to(node)) {
-            it.has_answered = false;
+        for planned in self
+            .by_ip
+            .values_mut()
+            .filter(|planned| planned.leads_to(node))
+        {
+            planned.has_answered = false;
 
-            if let Some(sent) = it.hand_over.as_mut().filter(|it| it.is_sent) {
+            if let Some(sent) = planned
+                .hand_over
+                .as_mut()
+                .filter(|hand_over| hand_over.is_sent)
+            {
                 let lost =
                     limit_hand_overs(std::slice::from_mut(&mut sent.message), SMALL_HAND_OVER_MAX);
                 count_discarded(
@@ -239,8 +261,13 @@ impl Moves {
         let mut arrivals = self
             .by_ip
             .values()
-            .filter(|it| it.leads_to(node) && it.may_be_assigned);
-        arrivals.any(|it| it.hand_over.as_ref().is_some_and(|it| !it.is_sent))
+            .filter(|planned| planned.leads_to(node) && planned.may_be_assigned);
+        arrivals.any(|planned| {
+            planned
+                .hand_over
+                .as_ref()
+                .is_some_and(|hand_over| !hand_over.is_sent)
+        })
     }
 
     /// `is_assigned` returns whether the Node is assigned an IP in an epoch.
@@ -252,11 +279,11 @@ impl Moves {
         let arrivals = self
             .by_ip
             .iter_mut()
-            .filter(|(ip, it)| it.leads_to(node) && is_assigned(**ip, it.epoch));
+            .filter(|(ip, planned)| planned.leads_to(node) && is_assigned(**ip, planned.epoch));
         let mut unsent = Vec::new();
         for hand_over in arrivals
-            .filter_map(|(_, it)| it.hand_over.as_mut())
-            .filter(|it| !it.is_sent)
+            .filter_map(|(_, planned)| planned.hand_over.as_mut())
+            .filter(|hand_over| !hand_over.is_sent)
         {
             hand_over.is_sent = true;
             unsent.push(hand_over.message.clone());

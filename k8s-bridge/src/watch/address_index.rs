@@ -45,19 +45,19 @@ impl AddressIndex {
         let from = self
             .pods
             .range((address, Key::pod(&"".into(), &"".into()))..);
-        from.take_while(move |(it, _)| *it == address)
+        from.take_while(move |(indexed, _)| *indexed == address)
             .map(|(_, key)| key)
     }
 }
 
 /// A Pod keeps reporting the IPs of a sandbox that has ended, so those are excluded.
 fn list_addresses_in_use(live: Option<&Live>) -> BTreeSet<IpAddr> {
-    match live.map(|it| &it.object) {
+    match live.map(|live| &live.object) {
         Some(Ok(Object::Pod(pod))) if !translate::pod_is_gone(pod) && !pod.status.needs_sandbox => {
             pod.reported_addresses()
                 .into_iter()
                 .take(PER_POD_MAX)
-                .map(|it| it.address)
+                .map(|reported| reported.address)
                 .collect()
         }
         _ => BTreeSet::new(),

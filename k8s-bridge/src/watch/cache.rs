@@ -187,7 +187,7 @@ impl Cache {
             used.flat_map(|(key, pod)| {
                 translate::named_and_used(pod)
                     .into_iter()
-                    .map(move |it| (it, key.clone()))
+                    .map(move |address| (address, key.clone()))
             })
             .collect()
         })
@@ -203,15 +203,17 @@ impl Cache {
             let pods = Self::iter_from_namespace(seen, Kind::Pod, namespace)
                 .take_while(|(key, _)| key.namespace == *namespace);
             let selected = pods.filter_map(|(_, live)| match &live.object {
-                Ok(Object::Pod(pod)) => {
-                    select(pod).map(|it| (pod.metadata.creation_timestamp, live.clone(), it))
-                }
+                Ok(Object::Pod(pod)) => select(pod)
+                    .map(|selected| (pod.metadata.creation_timestamp, live.clone(), selected)),
                 _ => None,
             });
             selected.collect()
         });
         found.sort_by_key(|(created, ..)| *created);
-        found.into_iter().map(|(_, live, it)| (live, it)).collect()
+        found
+            .into_iter()
+            .map(|(_, live, selected)| (live, selected))
+            .collect()
     }
 
     /// Each IP that several Pods report, once per Pod.

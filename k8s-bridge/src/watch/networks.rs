@@ -16,9 +16,11 @@ fn mentions_network(set: &Live, text: &str) -> bool {
         return false;
     };
     let annotations = &set.spec.template.metadata.annotations;
-    [NETWORKS, DEFAULT_NETWORK]
-        .iter()
-        .any(|key| annotations.get(*key).is_some_and(|it| it.contains(text)))
+    [NETWORKS, DEFAULT_NETWORK].iter().any(|key| {
+        annotations
+            .get(*key)
+            .is_some_and(|value| value.contains(text))
+    })
 }
 
 /// Whether the ranges of ExternalIPPools decide which of its fixed addresses are floating IPs.
@@ -59,7 +61,9 @@ impl Informer {
                     .add_all(self.objects.cache.list_pods_by_set_name(key));
             }
             // A restore may have created its Pods before it.
-            Kind::StatefulSet if before.map(|it| &it.uid) != now.as_ref().map(|it| &it.uid) => {
+            Kind::StatefulSet
+                if before.map(|live| &live.uid) != now.as_ref().map(|live| &live.uid) =>
+            {
                 self.queues
                     .reconcile
                     .add_all(self.objects.cache.list_pods_by_set_name(key));
@@ -71,7 +75,7 @@ impl Informer {
 
     /// Queues the IPAMClaims that a Pod names, whose IPs may follow it.
     pub(super) fn queue_claims_of(&self, pod: Option<&Live>) {
-        let Some(Ok(Object::Pod(pod))) = pod.map(|it| &it.object) else {
+        let Some(Ok(Object::Pod(pod))) = pod.map(|live| &live.object) else {
             return;
         };
         let key = |name| Key {

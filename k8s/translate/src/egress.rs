@@ -95,10 +95,10 @@ fn parse_selectors(
     } = applied_to;
     let pods = pod_selector
         .as_ref()
-        .map(|it| diagnostics.parse_selector("spec.appliedTo.podSelector", it));
+        .map(|selector| diagnostics.parse_selector("spec.appliedTo.podSelector", selector));
     let namespaces = namespace_selector
         .as_ref()
-        .map(|it| diagnostics.parse_selector("spec.appliedTo.namespaceSelector", it));
+        .map(|selector| diagnostics.parse_selector("spec.appliedTo.namespaceSelector", selector));
     (pods.is_some() || namespaces.is_some())
         .then(|| (namespaces.unwrap_or_default(), pods.unwrap_or_default()))
 }

@@ -82,9 +82,9 @@ pub fn translate_pod(
             .unwrap_or_default();
         let has_other_pools = within
             .iter()
-            .map(|it| &it.metadata.annotations)
+            .map(|namespace| &namespace.metadata.annotations)
             .chain([all])
-            .any(|it| it.contains_key(annotations::POOLS))
+            .any(|map| map.contains_key(annotations::POOLS))
             || holdfast_k8s_objects::network::selects_networks(all);
         float.addresses = take_fixed(&mut fixed, &float.pools, |_| !has_other_pools, lookup);
         float.identity = check_identity(metadata, &mut diagnostics);

@@ -90,11 +90,11 @@ pub(super) fn translate_claim(
             .iter()
             .flatten()
             .copied()
-            .find(|it| Family::of(*it) == Family::of(listed))
+            .find(|ip| Family::of(*ip) == Family::of(listed))
     };
     let fixed = parse_listed_addresses(claim, diagnostics)
         .into_iter()
-        .map(|it| held(it).unwrap_or(it))
+        .map(|ip| held(ip).unwrap_or(ip))
         .collect();
     let spec = ReserveSpec {
         start: 0,
@@ -144,7 +144,7 @@ fn find_claimed_network(claim: &IpamClaim, lookup: &dyn ObjectLookup) -> Option<
     let is_named = |network: &Network| {
         !name.is_empty()
             && network.spec.config.contains(name)
-            && network.config().is_ok_and(|it| it["name"] == name)
+            && network.config().is_ok_and(|config| config["name"] == name)
     };
     let is_foreign = |network: &Network| network.metadata.namespace() != claim.metadata.namespace();
     let all = if lookup.has_networks() {
@@ -152,11 +152,11 @@ fn find_claimed_network(claim: &IpamClaim, lookup: &dyn ObjectLookup) -> Option<
     } else {
         Vec::new()
     };
-    all.into_iter().min_by_key(|it| {
+    all.into_iter().min_by_key(|network| {
         (
-            is_foreign(it),
-            !allows_claims(it),
-            it.metadata.creation_timestamp,
+            is_foreign(network),
+            !allows_claims(network),
+            network.metadata.creation_timestamp,
         )
     })
 }
@@ -205,10 +205,14 @@ pub(super) fn list_pod_claims(
 ) -> Vec<ClaimReference> {
     let mut claims = Vec::new();
     let selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
-    let (claimed, unclaimed): (Vec<Selection>, Vec<Selection>) =
-        selected.into_iter().partition(|it| !it.claim.is_empty());
+    let (claimed, unclaimed): (Vec<Selection>, Vec<Selection>) = selected
+        .into_iter()
+        .partition(|selection| !selection.claim.is_empty());
     if Launcher::from_pod(pod).is_some() {
-        for one in unclaimed.iter().filter(|it| !it.replaces_default) {
+        for one in unclaimed
+            .iter()
+            .filter(|selection| !selection.replaces_default)
+        {
             warn_of_missing_claim(one, lookup, diagnostics);
         }
     }
@@ -241,7 +245,7 @@ fn warn_of_missing_claim(
     diagnostics: &mut Diagnostics,
 ) {
     if matches!(
-        find_network(network, lookup).and_then(|it| parse_ipam(&it)),
+        find_network(network, lookup).and_then(|definition| parse_ipam(&definition)),
         Ok(NetworkIpam::Ours(_))
     ) {
         let text = format!(
@@ -257,7 +261,7 @@ fn warn_of_missing_claim(
 pub fn list_claim_names(pod: &ObjectMeta) -> Vec<Name> {
     list_claim_selections(pod, "ipam-claim-reference")
         .into_iter()
-        .map(|it| it.claim)
+        .map(|selection| selection.claim)
         .collect()
 }
 
@@ -265,8 +269,8 @@ pub fn list_claim_names(pod: &ObjectMeta) -> Vec<Name> {
 pub fn find_claimed_interface(pod: &ObjectMeta, claim: &str) -> Option<Name> {
     list_claim_selections(pod, claim)
         .into_iter()
-        .find(|it| it.claim == claim)
-        .map(|it| it.interface)
+        .find(|selection| selection.claim == claim)
+        .map(|selection| selection.interface)
 }
 
 /// Whether a Pod runs the VM of a claim. KubeVirt's controller names a claim `VM.NIC`, and a NIC's
@@ -295,8 +299,8 @@ pub fn find_unclaimed_interface(
     let selected = Selection::all(&pod.annotations, &pod.namespace()).ok()?;
     selected
         .into_iter()
-        .find(|it| it.claim.is_empty() && is_on_network(it))
-        .map(|it| it.interface)
+        .find(|selection| selection.claim.is_empty() && is_on_network(selection))
+        .map(|selection| selection.interface)
 }
 
 /// Parses the annotation only if it contains this text, which that of most Pods does not.
@@ -304,12 +308,12 @@ fn list_claim_selections(pod: &ObjectMeta, text: &str) -> Vec<Selection> {
     if ![NETWORKS, DEFAULT_NETWORK].iter().any(|key| {
         pod.annotations
             .get(*key)
-            .is_some_and(|it| it.contains(text))
+            .is_some_and(|value| value.contains(text))
     }) {
         return Vec::new();
     }
 
     let mut selected = Selection::all(&pod.annotations, &pod.namespace()).unwrap_or_default();
-    selected.retain(|it| !it.claim.is_empty());
+    selected.retain(|selection| !selection.claim.is_empty());
     selected
 }

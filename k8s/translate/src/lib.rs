@@ -119,7 +119,7 @@ impl Plan {
         };
         let id = stateful_set::stateful_set_id(&set.metadata);
         let mut annotations = namespace
-            .map(|it| &it.metadata.annotations)
+            .map(|namespace| &namespace.metadata.annotations)
             .into_iter()
             .chain([&set.spec.template.metadata.annotations]);
         let text = match annotations.find_map(networks::find_misspelt_key) {
@@ -183,7 +183,7 @@ impl Plan {
             .reserved
             .range(id.on_network("")..)
             .take_while(|of| id.includes(of));
-        for kept in on_networks.filter(|it| layout.keeps_reservation(it)) {
+        for kept in on_networks.filter(|reservation| layout.keeps_reservation(reservation)) {
             if self
                 .declared
                 .insert(ObjectId::Reservation(kept.clone()), uid.clone())
@@ -372,7 +372,7 @@ pub fn plan_with_existing_reservations<'a>(
     let lookup = ManifestLookup {
         objects: objects
             .iter()
-            .map(|it| (key(it.reference(), it.kind()), *it))
+            .map(|object| (key(object.reference(), object.kind()), *object))
             .collect(),
         reserved,
     };
@@ -403,8 +403,9 @@ pub fn plan_with_existing_reservations<'a>(
                 }
                 let has_kept = plan.keep_reservations(object, namespace, &lookup);
                 // A fixed address may belong to the network that cannot be read.
-                let is_unclear = |it: &Action| {
-                    has_kept && matches!(it, Action::Reserve(it) if !it.spec.fixed.is_empty())
+                let is_unclear = |action: &Action| {
+                    has_kept
+                        && matches!(action, Action::Reserve(action) if !action.spec.fixed.is_empty())
                 };
                 let command = |action| Command {
                     source: source.clone(),
@@ -415,7 +416,7 @@ pub fn plan_with_existing_reservations<'a>(
                     .map(|action| extension.of(action))
                     .into_iter()
                     .chain(further);
-                for action in actions.filter(|it| !is_unclear(it)) {
+                for action in actions.filter(|action| !is_unclear(action)) {
                     named.extend(
                         pod::unreported_fixed_addresses(object)
                             .map(|addresses| (plan.commands.len(), addresses)),

@@ -68,7 +68,10 @@ impl ObjectLookup for BTreeMap<Key, &Object> {
                 Object::Network(network) => Some(&**network),
                 _ => None,
             });
-        networks.filter(|it| is_wanted(it)).cloned().collect()
+        networks
+            .filter(|network| is_wanted(network))
+            .cloned()
+            .collect()
     }
 
     fn has_networks(&self) -> bool {
@@ -218,9 +221,9 @@ impl Layout {
     /// mistake may hide it.
     pub fn keeps_reservation(&self, id: &StatefulSetId) -> bool {
         !id.is_floating()
-            && id
-                .network()
-                .is_some_and(|label| self.is_partial || self.undecided.iter().any(|it| it == label))
+            && id.network().is_some_and(|label| {
+                self.is_partial || self.undecided.iter().any(|undecided| undecided == label)
+            })
     }
 
     fn warn_of_ignored_network(&mut self, label: &str, why: &str) {
@@ -250,8 +253,9 @@ impl Layout {
         let firsts = Family::ALL.map(|of| annotated.iter().find(|pool| family(pool) == of));
         for first in firsts.iter().flatten() {
             let names = |network: &ReservedNetwork| network.pools.contains(first);
-            let lacks_block =
-                |it: &ReservedNetwork| names(it) && !lookup.is_reserved(&set.on_network(&it.label));
+            let lacks_block = |network: &ReservedNetwork| {
+                names(network) && !lookup.is_reserved(&set.on_network(&network.label))
+            };
             let at = self
                 .networks
                 .iter()
@@ -262,7 +266,7 @@ impl Layout {
             }
         }
         let named_by = |networks: &[ReservedNetwork], pool: &Name| {
-            networks.iter().any(|it| it.pools.contains(pool))
+            networks.iter().any(|network| network.pools.contains(pool))
         };
         self.pools
             .retain(|pool| named_by(&self.served, pool) || !named_by(&self.networks, pool));
@@ -288,7 +292,7 @@ impl Layout {
             self.networks
                 .iter()
                 .enumerate()
-                .map(|(at, it)| (Some(at), &it.pools)),
+                .map(|(at, network)| (Some(at), &network.pools)),
         );
         let pools: Vec<(Option<usize>, Option<Vec<Range>>)> = all
             .flat_map(|(owner, pools)| {
@@ -298,9 +302,12 @@ impl Layout {
             })
             .collect();
         let owner = |address: &IpAddr| {
-            let giving = pools
-                .iter()
-                .find(|(_, ranges)| ranges.iter().flatten().any(|it| it.contains(*address)));
+            let giving = pools.iter().find(|(_, ranges)| {
+                ranges
+                    .iter()
+                    .flatten()
+                    .any(|range| range.contains(*address))
+            });
             // A pool that does not exist yet may contain it. If none does, the reservation reports
             // that.
             let unknown = || pools.iter().find(|(_, ranges)| ranges.is_none());
@@ -342,10 +349,10 @@ fn choose_label(
     } else {
         format!("{namespace}:{name}")
     };
-    let with_interface = |it: &Selection| format!("{plain}@{}", it.interface);
-    let takes_plain = |it: &Selection| {
-        (&it.namespace, &it.name) == (namespace, name)
-            && !lookup.is_reserved(&set.on_network(&with_interface(it)))
+    let with_interface = |selection: &Selection| format!("{plain}@{}", selection.interface);
+    let takes_plain = |selection: &Selection| {
+        (&selection.namespace, &selection.name) == (namespace, name)
+            && !lookup.is_reserved(&set.on_network(&with_interface(selection)))
     };
     if all.iter().position(takes_plain) == Some(at) {
         plain
@@ -363,11 +370,11 @@ pub(super) fn find_misspelt_key(all: &BTreeMap<Name, Name>) -> Option<(&Name, &'
         DEFAULT_NETWORK,
     ]
     .into_iter()
-    .filter(|it| !all.contains_key(*it));
+    .filter(|key| !all.contains_key(*key));
     let is_known = |key: &str| {
         annotations::names()
             .chain([NETWORKS, DEFAULT_NETWORK, NETWORK_STATUS])
-            .any(|it| it == key)
+            .any(|known| known == key)
     };
     all.keys()
         .filter(|key| !is_known(key))

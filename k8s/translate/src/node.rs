@@ -80,7 +80,7 @@ pub(super) fn node_ips(node: &Node) -> Vec<IpAddr> {
         .status
         .addresses
         .iter()
-        .filter_map(|it| address::parse(&it.address).ok());
+        .filter_map(|entry| address::parse(&entry.address).ok());
     all.collect::<BTreeSet<IpAddr>>()
         .into_iter()
         .take(Extended::ADDRESSES_MAX)

@@ -174,7 +174,7 @@ fn retain_reserved_networks(
         let reserved = set
             .map(|set| stateful_set::stateful_set_network_layout(&set, within, lookup).networks)
             .unwrap_or_default();
-        networks.retain(|network| reserved.iter().any(|it| it.label == network.label));
+        networks.retain(|network| reserved.iter().any(|other| other.label == network.label));
     }
 }
 
@@ -287,18 +287,18 @@ fn build_binding(
         let on_network = pod
             .reported_addresses()
             .into_iter()
-            .filter(|it| it.interface.is_some() && it.interface == interface);
-        on_network.map(|it| it.address).collect()
+            .filter(|reported| reported.interface.is_some() && reported.interface == interface);
+        on_network.map(|reported| reported.address).collect()
     } else {
         pod.status
             .pod_ips
             .iter()
-            .filter_map(|it| address::parse(&it.ip).ok())
+            .filter_map(|pod_ip| address::parse(&pod_ip.ip).ok())
             .collect()
     };
     let addresses = Family::ALL
         .iter()
-        .filter_map(|family| shown.iter().copied().find(|it| Family::of(*it) == *family))
+        .filter_map(|family| shown.iter().copied().find(|ip| Family::of(*ip) == *family))
         .collect();
     let owner = PodOwner {
         namespace: metadata.namespace(),
@@ -344,7 +344,7 @@ pub fn member(
         .status
         .pod_ips
         .iter()
-        .filter_map(|it| held.get(&address::parse(&it.ip).ok()?));
+        .filter_map(|pod_ip| held.get(&address::parse(&pod_ip.ip).ok()?));
     let mut pools: Vec<Name> = has.cloned().collect();
     let is_of_set = owning_stateful_set(metadata).is_some_and(|set| set == ordinal.0.name);
     let is_nobodys = metadata.controller().is_none();
@@ -399,7 +399,7 @@ pub fn requests_address(object: &Object, address: IpAddr) -> bool {
         .into_iter()
         .flatten()
         .chain(selected.iter().flat_map(Selection::list_addresses))
-        .any(|it| it == address)
+        .any(|named| named == address)
 }
 
 /// The fixed addresses of a Pod that its status also reports.
@@ -419,7 +419,7 @@ pub fn named_and_used(object: &Object) -> Vec<IpAddr> {
         .status
         .pod_ips
         .iter()
-        .filter_map(|it| address::parse(&it.ip).ok());
+        .filter_map(|pod_ip| address::parse(&pod_ip.ip).ok());
     used.filter(|address| named.contains(address)).collect()
 }
 

@@ -46,7 +46,9 @@ pub(super) fn parse_tenants(
     diagnostics: &mut Diagnostics,
 ) -> Tenants {
     let all = &metadata.annotations;
-    let (previous, previous_quota) = accepted.map(|it| (it.namespaces, it.quota)).unzip();
+    let (previous, previous_quota) = accepted
+        .map(|previous| (previous.namespaces, previous.quota))
+        .unzip();
     let namespaces = diagnostics.parse_or_last_accepted(
         "metadata",
         all,
@@ -167,10 +169,11 @@ pub(super) fn parse_exclusions(
         }
     });
     let known: Vec<Range> = written.chain(gateway).collect();
-    if let Some(stray) = exclude
-        .iter()
-        .find(|it| known.iter().all(|range| range.intersection(**it).is_none()))
-    {
+    if let Some(stray) = exclude.iter().find(|excluded| {
+        known
+            .iter()
+            .all(|range| range.intersection(**excluded).is_none())
+    }) {
         let field = annotations::field_path("metadata", key);
         let stray = stray.brief();
         diagnostics.warn(

@@ -228,7 +228,7 @@ fn split_by_network(
                 .iter()
                 .zip(&owners)
                 .filter(|(_, of)| **of == owner)
-                .map(|(it, _)| *it)
+                .map(|(address, _)| *address)
                 .collect(),
         )
     };
@@ -254,7 +254,12 @@ fn split_by_network(
     (
         own,
         networks
-            .map(|(at, it)| (id.on_network(&it.label), draws(Some(at), &it.pools)))
+            .map(|(at, network)| {
+                (
+                    id.on_network(&network.label),
+                    draws(Some(at), &network.pools),
+                )
+            })
             .collect(),
     )
 }

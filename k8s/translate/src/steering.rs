@@ -44,7 +44,10 @@ pub(super) fn parse_steering(
     let excluded = |named: &IpNet| {
         Some((
             *named,
-            *steering.excluded.iter().find(|it| it.contains(named))?,
+            *steering
+                .excluded
+                .iter()
+                .find(|excluded| excluded.contains(named))?,
         ))
     };
     if let Some((named, excluded)) = steering.destinations.iter().find_map(excluded) {
@@ -54,10 +57,10 @@ pub(super) fn parse_steering(
         );
         diagnostics.warn(EventReason::AnnotationIgnored, text);
     }
-    let is_stray = |it: &&IpNet| {
+    let is_stray = |excluded: &&IpNet| {
         !steering
             .prefixes()
-            .any(|named| named.contains(*it) || it.contains(&named))
+            .any(|named| named.contains(*excluded) || excluded.contains(&named))
     };
     if let Some(stray) = steering.excluded.iter().find(is_stray) {
         let field = annotations::field_path("metadata", EXCLUDED_DESTINATIONS);
@@ -86,10 +89,10 @@ pub(super) fn check_families(
             ))
         })
     };
-    let lacks_ip = |it: &&IpNet| {
+    let lacks_ip = |cidr: &&IpNet| {
         put.items
             .iter()
-            .all(|item| find_family(item).is_some_and(|of| of != Family::of(it.addr())))
+            .all(|item| find_family(item).is_some_and(|of| of != Family::of(cidr.addr())))
     };
     if let Some(named) = steering.destinations.iter().find(lacks_ip) {
         let field = annotations::field_path("metadata", DESTINATIONS);
@@ -107,15 +110,15 @@ pub fn check_egress_limits(rest: &str) -> Result<(), Fault> {
         excluded,
         ..
     } = OpaqueFields::from_text(rest).steering;
-    [destinations, excluded].into_iter().try_for_each(|it| {
-        annotations::check_length(Vec::from_iter(it), DESTINATIONS_MAX).map(drop)
+    [destinations, excluded].into_iter().try_for_each(|cidrs| {
+        annotations::check_length(Vec::from_iter(cidrs), DESTINATIONS_MAX).map(drop)
     })
 }
 
 /// An empty list is refused. It is most likely a template's missing value, and must not stand for
 /// all destinations.
 fn parse_destinations(value: &str) -> Result<BTreeSet<IpNet>, Fault> {
-    let named = Some(parse_cidrs(value)?).filter(|it| !it.is_empty());
+    let named = Some(parse_cidrs(value)?).filter(|cidrs| !cidrs.is_empty());
     named.ok_or_else(|| {
         Fault::new(
             value,

@@ -114,7 +114,7 @@ pub fn advertiser(message: &[u8]) -> Option<(IpAddr, [u8; 6])> {
         (*target).into(),
         options
             .chunks(8)
-            .find_map(|it| it.strip_prefix(&TARGET_MAC)?.try_into().ok())?,
+            .find_map(|option| option.strip_prefix(&TARGET_MAC)?.try_into().ok())?,
     ))
 }
 
@@ -127,7 +127,7 @@ pub fn claim(frame: &[u8]) -> Option<(IpAddr, [u8; 6])> {
         EtherType::IPV6 => {
             let packet = Ipv6Slice::from_slice(ethernet.payload_slice()).ok()?;
             let message = Some(packet.payload())
-                .filter(|it| it.ip_number == IpNumber::IPV6_ICMP)?
+                .filter(|payload| payload.ip_number == IpNumber::IPV6_ICMP)?
                 .payload;
             let ([icmpv6::TYPE_NEIGHBOR_ADVERTISEMENT, ..], body) =
                 message.split_first_chunk::<8>()?

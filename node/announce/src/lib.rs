@@ -49,8 +49,9 @@ impl Lan {
         if requests.is_empty() {
             return Ok(());
         }
-        let own = getifaddrs()?
-            .filter_map(|it| Some((it.interface_name, it.address?.as_sockaddr_in6()?.ip())));
+        let own = getifaddrs()?.filter_map(|entry| {
+            Some((entry.interface_name, entry.address?.as_sockaddr_in6()?.ip()))
+        });
         let link_locals: BTreeMap<_, _> = own
             .filter(|(_, address)| address.is_unicast_link_local())
             .collect();
@@ -82,8 +83,8 @@ impl Lan {
     where
         B: FnOnce([u8; 6]) -> io::Result<Vec<u8>>,
     {
-        let links =
-            getifaddrs()?.filter_map(|it| Some((it.interface_name, *it.address?.as_link_addr()?)));
+        let links = getifaddrs()?
+            .filter_map(|entry| Some((entry.interface_name, *entry.address?.as_link_addr()?)));
         // Only Ethernet links have neighbour caches to update.
         let links: Vec<(String, LinkAddr)> = links
             .filter(|(_, link)| link.hatype() == ARPHRD_ETHER)

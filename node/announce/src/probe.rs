@@ -36,7 +36,7 @@ pub fn probe(interface: &str, addresses: &[IpAddr], wait: Duration) -> io::Resul
     )?);
     let mut hosts = Hosts::new();
     let links = getifaddrs()?
-        .filter_map(|it| Some((it.interface_name, *it.address?.as_link_addr()?)))
+        .filter_map(|entry| Some((entry.interface_name, *entry.address?.as_link_addr()?)))
         .collect::<Vec<_>>();
     let link = links
         .iter()

@@ -111,8 +111,9 @@ impl Ipam {
         plugin: &Value,
         &Address { address, gateway }: &Address,
     ) -> Option<IpAddr> {
-        let is_anycast_route =
-            |it: &Route| it.gw.is_none() && it.dst.prefix_len() == 0 && it.dst.addr().is_ipv6();
+        let is_anycast_route = |route: &Route| {
+            route.gw.is_none() && route.dst.prefix_len() == 0 && route.dst.addr().is_ipv6()
+        };
         let is_real = gateway != address.network()
             || address.prefix_len() + 1 >= address.max_prefix_len()
             || needs_gateway(plugin)
@@ -126,7 +127,7 @@ pub fn needs_gateway(plugin: &Value) -> bool {
     let is_flag = |key: &str| {
         ["isGateway", "isDefaultGateway"]
             .iter()
-            .any(|it| it.eq_ignore_ascii_case(key))
+            .any(|name| name.eq_ignore_ascii_case(key))
     };
     let mut fields = plugin.as_object().into_iter().flatten();
     plugin["type"] == "ptp" || fields.any(|(key, value)| is_flag(key) && value == true)

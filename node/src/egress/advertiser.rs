@@ -222,7 +222,7 @@ impl Advertiser {
         let has_routes = |peer: &BgpPeerStatus| {
             hosted
                 .iter()
-                .any(|(it, _)| Family::from_address(*it).pick(peer.ipv4, peer.ipv6))
+                .any(|(address, _)| Family::from_address(*address).pick(peer.ipv4, peer.ipv6))
         };
         let has_no_restart_helper = peers
             .iter()
@@ -273,7 +273,7 @@ impl Routes {
         let wanted: LinkAddresses = hosted
             .iter()
             .copied()
-            .filter(|(it, _)| now < end && carried.contains_key(it))
+            .filter(|(address, _)| now < end && carried.contains_key(address))
             .collect();
         let epochs: Epochs = wanted
             .iter()

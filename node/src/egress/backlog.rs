@@ -42,21 +42,21 @@ impl Backlog {
             self.lingers_until = Some(now + LINGER);
         }
         // Port blocks change with the churn.
-        let path = |it: &v1::PodRoute| {
-            let others: Vec<_> = it
+        let path = |route: &v1::PodRoute| {
+            let others: Vec<_> = route
                 .by_destination
                 .iter()
-                .map(|it| v1::DestinationRoute {
+                .map(|destination| v1::DestinationRoute {
                     port_block: 0,
-                    ..it.clone()
+                    ..destination.clone()
                 })
                 .collect();
             (
-                it.selected,
-                it.source.clone(),
-                it.egress_node.clone(),
-                it.realised,
-                it.shared_block,
+                route.selected,
+                route.source.clone(),
+                route.egress_node.clone(),
+                route.realised,
+                route.shared_block,
                 others,
             )
         };
@@ -64,9 +64,9 @@ impl Backlog {
             desired
                 .routes
                 .get(&pod)
-                .is_some_and(|it| path(it) != path(route))
+                .is_some_and(|previous| path(previous) != path(route))
         };
-        self.is_urgent |= key_by_address(&order.routes, |it| &it.address).any(has_changed)
+        self.is_urgent |= key_by_address(&order.routes, |route| &route.address).any(has_changed)
             || order.assignments.is_some()
             || order.topology.is_some()
             || order.floating.is_some()

@@ -127,8 +127,8 @@ impl Plan<'_> {
                 .map(|(_, pod)| pod.egress_nodes().next().is_some())
                 .max();
             uses_tunnel
-                .and_then(|it| match settings.forwarding {
-                    Some(_) => check_family(family, it, settings).err(),
+                .and_then(|is_tunnelled| match settings.forwarding {
+                    Some(_) => check_family(family, is_tunnelled, settings).err(),
                     None => Some(NodeFault::CiliumMode),
                 })
                 .map(|fault| fault.to_string())
@@ -138,10 +138,12 @@ impl Plan<'_> {
         let taken = listed.find(|address| {
             self.network
                 .agent_addresses()
-                .any(|it| it.network.addr() == **address)
+                .any(|own| own.network.addr() == **address)
         });
-        let warning = taken.map(|it| {
-            format!("the kubelet reports egress IP {it} as a Node address: start it with --node-ip")
+        let warning = taken.map(|address| {
+            format!(
+                "the kubelet reports egress IP {address} as a Node address: start it with --node-ip"
+            )
         });
         let bridged = self
             .local_pods()
@@ -149,18 +151,18 @@ impl Plan<'_> {
         let is_routed = |pool: &&Pool| {
             pool.addresses
                 .iter()
-                .any(|it| self.route_link(*it, pool, settings).is_some())
+                .any(|address| self.route_link(*address, pool, settings).is_some())
         };
         let routed_pools: Vec<_> = self
             .orders
             .named_pools
             .iter()
             .filter(is_routed)
-            .map(|it| it.name.clone())
+            .map(|pool| pool.name.clone())
             .collect();
-        let is_on_uplink = |it: &IpAddr| {
+        let is_on_uplink = |address: &IpAddr| {
             self.network
-                .find_lan_address(*it)
+                .find_lan_address(*address)
                 .is_some_and(|own| self.uplinks.contains_key(&own.link))
         };
         let is_on_lan = |pool: &&Pool| pool.addresses.iter().all(is_on_uplink);
@@ -169,7 +171,7 @@ impl Plan<'_> {
             .named_pools
             .iter()
             .filter(is_on_lan)
-            .map(|it| it.name.clone())
+            .map(|pool| pool.name.clone())
             .collect();
         let unfenced = (self.options.keeps_without_quorum && !routed_pools.is_empty())
             .then(|| KEEP_WARNING.to_owned());
@@ -211,8 +213,8 @@ impl Plan<'_> {
     /// All pools, except those in a VLAN for which this Node needs no link.
     fn checked_pools(&self, node: &str) -> impl Iterator<Item = &Pool> {
         let vlans = self.orders.vlans.get(node);
-        self.orders.named_pools.iter().filter(move |it| {
-            it.vlan
+        self.orders.named_pools.iter().filter(move |pool| {
+            pool.vlan
                 .is_none_or(|id| vlans.is_some_and(|all| all.contains(&id)))
         })
     }
@@ -274,14 +276,14 @@ impl Plan<'_> {
     /// (`getAddressesFromDevice`).
     fn check_cilium_masquerading(&self) -> Option<String> {
         let is_beside_node_ip = |address: IpAddr| {
-            self.network.node_addresses().any(|it| {
-                it.network.contains(&address) && self.own_ips.contains(&it.network.addr())
+            self.network.node_addresses().any(|own| {
+                own.network.contains(&address) && self.own_ips.contains(&own.network.addr())
             })
         };
         let (address, exit) = self
             .exits
             .iter()
-            .find(|(it, exit)| !exit.is_routed && !is_beside_node_ip(**it))?;
+            .find(|(address, exit)| !exit.is_routed && !is_beside_node_ip(**address))?;
         Some(format!(
             "egress IP {address} is not in the subnet of the Node's IP, so check that the Node routes its traffic \
              through {}, and that Cilium does not masquerade other Pods to it (`cilium-dbg shell -- db/show node-addresses`)",
@@ -296,16 +298,15 @@ impl Plan<'_> {
             let mut own = self
                 .network
                 .node_addresses()
-                .filter(|it| it.link == link)
-                .map(|it| it.network.addr());
-            address.is_ipv6() || own.all(|it| it.is_ipv6() || *address < it)
+                .filter(|own| own.link == link)
+                .map(|own| own.network.addr());
+            address.is_ipv6() || own.all(|ip| ip.is_ipv6() || *address < ip)
         };
 
         let leased = |address: &IpAddr| self.orders.assignments[address].epoch != 0;
-        let (address, _) = self
-            .exits
-            .iter()
-            .find(|(it, exit)| leased(it) && !exit.is_routed && is_preferred(it, exit.link))?;
+        let (address, _) = self.exits.iter().find(|(address, exit)| {
+            leased(address) && !exit.is_routed && is_preferred(address, exit.link)
+        })?;
         let remedy = if address.is_ipv4() {
             "use a pool above the Nodes' IPs"
         } else {
@@ -358,11 +359,12 @@ impl Plan<'_> {
         let routes = network
             .main_routes
             .iter()
-            .filter(|it| Family::from_address(it.destination.addr()) == family);
-        let routes = routes.filter(|it| it.gateway.is_some() || it.destination.prefix_len() == 0);
+            .filter(|route| Family::from_address(route.destination.addr()) == family);
+        let routes =
+            routes.filter(|route| route.gateway.is_some() || route.destination.prefix_len() == 0);
         let links: BTreeSet<_> = routes
-            .filter(|it| leaves_cluster(it, &self.internal))
-            .map(|it| it.link)
+            .filter(|route| leaves_cluster(route, &self.internal))
+            .map(|route| route.link)
             .collect();
         let working = links
             .iter()
@@ -376,7 +378,7 @@ impl Plan<'_> {
         let forwards_ipv4 = family == Family::V4 && settings.forwarding.is_some();
         if let Some(name) = working
             .into_iter()
-            .find(|it| forwards_ipv4 && of_link(it, "forwarding") == Some(0))
+            .find(|name| forwards_ipv4 && of_link(name, "forwarding") == Some(0))
         {
             return Err(NodeFault::LinkForwardingOff { link: name });
         }
@@ -396,7 +398,7 @@ impl Plan<'_> {
         }
         check_vlan(settings.vlan_errors, pool.vlan)?;
         let link = choose_link(self.network, self.options, address, pool.gateway, pool.vlan)?;
-        let Some(name) = self.network.links.get(&link).map(|it| &it.name) else {
+        let Some(name) = self.network.links.get(&link).map(|link| &link.name) else {
             return Ok(());
         };
         let family = Family::from_address(address);
@@ -409,10 +411,11 @@ impl Plan<'_> {
         if !self.network.has_carrier(link) {
             return Err(NodeFault::NoCarrier { link: name });
         }
-        if let Some(gateway) = pool
-            .gateway
-            .filter(|it| settings.silent_gateways.contains(&it.addr().to_string()))
-        {
+        if let Some(gateway) = pool.gateway.filter(|gateway| {
+            settings
+                .silent_gateways
+                .contains(&gateway.addr().to_string())
+        }) {
             return Err(NodeFault::GatewayUnreachable {
                 gateway: gateway.addr(),
                 link: name,
@@ -424,7 +427,7 @@ impl Plan<'_> {
             .network
             .main_routes
             .iter()
-            .filter(|it| it.destination == family.default_route());
+            .filter(|route| route.destination == family.default_route());
         let is_second = defaults.map(|route| route.link != link).min() == Some(true);
         // The IP is added as a /32, so with 2 only a Node IP can put the asker into its subnet.
         let ignores_arp = match of_link(name, "arp_ignore").max(of_link("all", "arp_ignore")) {
@@ -453,7 +456,7 @@ impl Plan<'_> {
                     && self.bridge_at(link).is_some()
                     && ["src_valid_mark", "rp_filter"]
                         .iter()
-                        .all(|it| of_link("all", it) == Some(1)) =>
+                        .all(|setting| of_link("all", setting) == Some(1)) =>
             {
                 Err(NodeFault::SrcValidMark { link: name })
             }

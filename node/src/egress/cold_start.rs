@@ -59,7 +59,7 @@ impl ColdStart {
         let checkpoint = fs::read(&file)
             .ok()
             .and_then(|bytes| v1::NodeOrder::decode(&*bytes).ok());
-        let checkpoint = checkpoint.filter(|it| it.topology.is_some());
+        let checkpoint = checkpoint.filter(|order| order.topology.is_some());
         thread::Builder::new()
             .name("checkpoint".to_owned())
             .spawn(move || run_checkpoint_writer(&file, &queue))?;
@@ -89,9 +89,9 @@ impl ColdStart {
         let listed = std::mem::replace(&mut self.checkpoint, checkpoint.clone())
             .unwrap_or_default()
             .routes;
-        let is_revoked = key_by_address(listed, |it| &it.address).any(|(address, old)| {
-            orders.routes.get(&address).is_some_and(|it| {
-                it.pod_uid == old.pod_uid && strip_egress_ips(it) != strip_egress_ips(&old)
+        let is_revoked = key_by_address(listed, |route| &route.address).any(|(address, old)| {
+            orders.routes.get(&address).is_some_and(|route| {
+                route.pod_uid == old.pod_uid && strip_egress_ips(route) != strip_egress_ips(&old)
             })
         });
         let (done, written) = channel();
@@ -120,7 +120,7 @@ impl ColdStart {
         let pods: HashMap<_, _> = orders
             .routes
             .into_iter()
-            .map(|(address, it)| (address, it.pod_uid))
+            .map(|(address, route)| (address, route.pod_uid))
             .collect();
         if std::mem::replace(&mut state.readings().restored, pods).is_empty() {
             warn!(
@@ -140,13 +140,13 @@ impl ColdStart {
     ) -> Option<DesiredState> {
         let checkpoint = self.checkpoint.as_ref().filter(|_| !journal.is_empty())?;
         let listed: HashMap<IpAddr, _> =
-            key_by_address(&checkpoint.routes, |it| &it.address).collect();
+            key_by_address(&checkpoint.routes, |route| &route.address).collect();
         let mut routes = Vec::new();
         for Record { add, addresses, .. } in journal {
-            for address in addresses.iter().map(|it| it.address.addr()) {
+            for address in addresses.iter().map(|assigned| assigned.address.addr()) {
                 let known = listed
                     .get(&address)
-                    .filter(|it| it.pod_uid == add.pod.uid && !options.drops_unknown_pods);
+                    .filter(|route| route.pod_uid == add.pod.uid && !options.drops_unknown_pods);
                 let route = v1::PodRoute {
                     address: address.to_string(),
                     pod_uid: add.pod.uid.clone(),
@@ -156,7 +156,7 @@ impl ColdStart {
                             selected: true,
                             ..v1::PodRoute::default()
                         },
-                        |it| strip_egress_ips(it),
+                        |route| strip_egress_ips(route),
                     )
                 };
                 routes.push((known.is_none(), route));
@@ -193,12 +193,17 @@ fn build_checkpoint(node: &str, orders: &DesiredState) -> v1::NodeOrder {
         pools,
         ..v1::Topology::default()
     });
-    let has_bypass =
-        |it: &v1::PodRoute| !it.selected || it.by_destination.iter().any(|it| it.egress.is_empty());
+    let has_bypass = |route: &v1::PodRoute| {
+        !route.selected
+            || route
+                .by_destination
+                .iter()
+                .any(|destination| destination.egress.is_empty())
+    };
     let routes = orders
         .routes
         .values()
-        .filter(|it| it.node == node && has_bypass(it))
+        .filter(|route| route.node == node && has_bypass(route))
         .map(strip_egress_ips)
         .collect();
     v1::NodeOrder {
@@ -210,11 +215,14 @@ fn build_checkpoint(node: &str, orders: &DesiredState) -> v1::NodeOrder {
 
 /// The result drops the traffic that would use an egress IP, and does not change in a failover.
 fn strip_egress_ips(route: &v1::PodRoute) -> v1::PodRoute {
-    let by_destination = route.by_destination.iter().map(|it| v1::DestinationRoute {
-        destinations: it.destinations.clone(),
-        egress: it.egress.clone(),
-        ..v1::DestinationRoute::default()
-    });
+    let by_destination = route
+        .by_destination
+        .iter()
+        .map(|destination| v1::DestinationRoute {
+            destinations: destination.destinations.clone(),
+            egress: destination.egress.clone(),
+            ..v1::DestinationRoute::default()
+        });
     v1::PodRoute {
         address: route.address.clone(),
         pod_uid: route.pod_uid.clone(),
@@ -239,7 +247,8 @@ fn run_checkpoint_writer(file: &Path, writes: &Receiver<Write>) {
         let Some(checkpoint) = checkpoints.pop().or(unwritten.take()) else {
             continue;
         };
-        let put = |it: &v1::NodeOrder| files::write_atomically(file, &it.encode_to_vec(), 0o600);
+        let put =
+            |order: &v1::NodeOrder| files::write_atomically(file, &order.encode_to_vec(), 0o600);
         if let Err(error) = checkpoint
             .as_ref()
             .map_or_else(|| files::remove_if_exists(file), put)

@@ -90,10 +90,10 @@ impl Mapping {
             keeps_ports: path.ports.shared == 0,
         };
         let previous = before
-            .filter(|it| mapping.has_same_egress(it))
-            .and_then(|it| it.egress_ip);
+            .filter(|earlier| mapping.has_same_egress(earlier))
+            .and_then(|earlier| earlier.egress_ip);
         // An agent that starts during a move has only the plan to tell which IP the Pod had.
-        let is_inherited = pod.is_local && before.is_some_and(|it| it.uid.is_none());
+        let is_inherited = pod.is_local && before.is_some_and(|earlier| earlier.uid.is_none());
         // A floating IP stays its Pod's while it is not hosted.
         let is_floating = path.egress == FLOATING;
         mapping.egress_ip = if mapping.host_node.is_some() || is_inherited || is_floating {
@@ -112,7 +112,7 @@ impl Mapping {
 
     /// Whether the servers of an earlier mapping's connections still see the same source IP.
     fn has_same_external_source(&self, before: &Mapping) -> bool {
-        self.has_same_egress(before) && before.egress_ip.is_none_or(|it| self.egress_ip == Some(it))
+        self.has_same_egress(before) && before.egress_ip.is_none_or(|ip| self.egress_ip == Some(ip))
     }
 
     /// Whether the earlier mapping's connections need no update. Listing them adds milliseconds to
@@ -130,14 +130,15 @@ impl Mapping {
         pod: IpAddr,
         source: IpAddr,
     ) -> ConntrackAction {
-        let was_right = |it: &Mapping| {
-            source == it.source || (it.uid.is_none() && Some(source) == self.egress_ip)
+        let was_right = |earlier: &Mapping| {
+            source == earlier.source || (earlier.uid.is_none() && Some(source) == self.egress_ip)
         };
         let has_moved = self.is_local && (source == pod || self.source == pod);
         if source == self.source {
             ConntrackAction::Keep
         } else if has_moved
-            && before.is_some_and(|it| self.has_same_external_source(it) && was_right(it))
+            && before
+                .is_some_and(|earlier| self.has_same_external_source(earlier) && was_right(earlier))
         {
             ConntrackAction::Rewrite(self.source)
         } else {
@@ -157,9 +158,12 @@ impl ConntrackSweeper {
             egress_ip: None,
             keeps_ports: true,
         };
-        let mappings = claimed
-            .iter()
-            .map(|(pod, claimed)| (*pod, claimed.map(|it| it.then(|| mapping(*pod)))));
+        let mappings = claimed.iter().map(|(pod, claimed)| {
+            (
+                *pod,
+                claimed.map(|is_claimed| is_claimed.then(|| mapping(*pod))),
+            )
+        });
         ConntrackSweeper {
             mappings: mappings.collect(),
             needs_full_sweep: false,
@@ -189,8 +193,8 @@ impl ConntrackSweeper {
     pub fn record_outdated(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
         let reselected = self.reselected_traffic(&self.build_mappings(plan));
         if !reselected.is_empty() {
-            let entries = Entry::list(netlink, |it| {
-                look_up_connection(&reselected, it) == Some(&true)
+            let entries = Entry::list(netlink, |connection| {
+                look_up_connection(&reselected, connection) == Some(&true)
             })?;
             self.outdated = entries
                 .iter()
@@ -282,17 +286,17 @@ impl ConntrackSweeper {
         let now = self.build_mappings(plan);
         let changed = self.changed_traffic(&now);
         let fenced = LazyCell::new(|| plan.fenced_networks());
-        let is_affected = |it: &Connection| {
-            let source = it.source.ip();
+        let is_affected = |connection: &Connection| {
+            let source = connection.source.ip();
             let is_unplanned = || {
-                source != it.client.ip()
+                source != connection.client.ip()
                     && fenced.contains(source)
-                    && look_up_connection(&now, it).is_none_or(Option::is_none)
+                    && look_up_connection(&now, connection).is_none_or(Option::is_none)
             };
-            is_placeholder(it)
-                || is_stray_reply(plan, &fenced, it)
-                || ((look_up_connection(&changed, it) == Some(&true) || is_unplanned())
-                    && !is_exempt(plan, it))
+            is_placeholder(connection)
+                || is_stray_reply(plan, &fenced, connection)
+                || ((look_up_connection(&changed, connection) == Some(&true) || is_unplanned())
+                    && !is_exempt(plan, connection))
         };
         let entries = if changed.is_empty() && !self.needs_full_sweep {
             Vec::new()
@@ -305,8 +309,9 @@ impl ConntrackSweeper {
         let mut tickled = Vec::new();
         let mut resetting = BTreeSet::new();
         let mut budget = Budget::from_plan(plan);
-        let mut may_cool =
-            |it: &Connection| plan.exits.contains_key(&it.source.ip()) && budget.admit(it);
+        let mut may_cool = |connection: &Connection| {
+            plan.exits.contains_key(&connection.source.ip()) && budget.admit(connection)
+        };
         for entry in entries {
             let connection = entry.connection;
             if is_placeholder(&connection) {
@@ -318,8 +323,8 @@ impl ConntrackSweeper {
             let [mapping, before] = [&now, &self.mappings]
                 .map(|all| look_up_connection(all, &connection).and_then(Option::as_ref));
             let mapping = mapping.filter(|_| !self.outdated.contains(&connection_key(&connection)));
-            let action = mapping.map_or(ConntrackAction::Delete, |it| {
-                it.choose_action(before, pod, connection.source.ip())
+            let action = mapping.map_or(ConntrackAction::Delete, |mapping| {
+                mapping.choose_action(before, pod, connection.source.ip())
             });
             match action {
                 ConntrackAction::Keep => {}
@@ -337,7 +342,9 @@ impl ConntrackSweeper {
                     ));
                 }
                 ConntrackAction::Rewrite(_) | ConntrackAction::Delete => {
-                    if connection.is_open() && plan.pods.get(&pod).is_some_and(|it| it.is_local) {
+                    if connection.is_open()
+                        && plan.pods.get(&pod).is_some_and(|planned| planned.is_local)
+                    {
                         resetting.insert(pod);
                         tickled.push(connection);
                     }
@@ -351,8 +358,10 @@ impl ConntrackSweeper {
                     continue;
                 }
             }
-            let is_hosted = mapping.is_some_and(|it| it.host_node.is_some());
-            tickled.extend(Some(connection).filter(|it| it.is_established() && is_hosted));
+            let is_hosted = mapping.is_some_and(|mapping| mapping.host_node.is_some());
+            tickled.extend(
+                Some(connection).filter(|connection| connection.is_established() && is_hosted),
+            );
         }
 
         Entry::replace_all(netlink, &rewritten)?;
@@ -387,17 +396,17 @@ pub fn remove_leftovers(
         .filter(|address| plan.orders.assignments[*address].epoch != 0)
         .map(|address| IpNet::from(*address))
         .collect();
-    let is_outdated = |it: &Connection| {
-        let source = it.source.ip();
+    let is_outdated = |connection: &Connection| {
+        let source = connection.source.ip();
         arriving.contains(&source)
-            && match plan.pods.get(&it.client.ip()) {
-                Some(pod) => !pod.is_local && !is_exempt(plan, it),
+            && match plan.pods.get(&connection.client.ip()) {
+                Some(pod) => !pod.is_local && !is_exempt(plan, connection),
                 // Other programs use a static IP, too.
-                None => plan.orders.assignments[&source].epoch != 0 && !is_placeholder(it),
+                None => plan.orders.assignments[&source].epoch != 0 && !is_placeholder(connection),
             }
     };
-    let leftovers = Entry::list(netlink, |it| {
-        is_outdated(it) || is_stray_reply(plan, &pooled, it)
+    let leftovers = Entry::list(netlink, |connection| {
+        is_outdated(connection) || is_stray_reply(plan, &pooled, connection)
     })?;
 
     if !leftovers.is_empty() {
@@ -414,14 +423,16 @@ pub fn sweep_inbound(
     before: Option<&FloatingPlan>,
 ) -> io::Result<()> {
     let fenced = plan.fenced_networks();
-    let stale = Entry::list(netlink, |it| {
-        let address = it.original_destination.ip();
+    let stale = Entry::list(netlink, |connection| {
+        let address = connection.original_destination.ip();
         let target = plan.floating.targets.get(&address);
         let may_be_stale = match before {
             Some(before) => before.targets.get(&address) != target,
-            None => target.is_some() || (fenced.contains(address) && it.server.ip() != address),
+            None => {
+                target.is_some() || (fenced.contains(address) && connection.server.ip() != address)
+            }
         };
-        may_be_stale && target != Some(&it.server.ip())
+        may_be_stale && target != Some(&connection.server.ip())
     })?;
     Entry::remove_all(netlink, &stale)
 }
@@ -432,33 +443,38 @@ fn look_up_connection<'a, T>(
     connection: &Connection,
 ) -> Option<&'a T> {
     pods.get(&connection.client.ip())
-        .map(|it| it.value_at(connection.server.ip()))
+        .map(|ranges| ranges.value_at(connection.server.ip()))
 }
 
 /// Whether conntrack took a server's reply for a new connection, as it does while the Node has no
 /// rules. Such an entry occupies a Pod's port, and NAT would move the Pod into another's block.
-fn is_stray_reply(plan: &Plan, egress_ips: &Networks, it: &Connection) -> bool {
-    egress_ips.contains(it.server.ip()) && !plan.internal.contains(it.client.ip())
+fn is_stray_reply(plan: &Plan, egress_ips: &Networks, connection: &Connection) -> bool {
+    egress_ips.contains(connection.server.ip()) && !plan.internal.contains(connection.client.ip())
 }
 
 /// Whether the previous Egress Node chose the connection's port. The port that it has here may have
 /// been another Pod's.
-fn has_shared_port(plan: &Plan, it: &Connection) -> bool {
+fn has_shared_port(plan: &Plan, connection: &Connection) -> bool {
     plan.pods
-        .get(&it.client.ip())
-        .is_some_and(|pod| pod.paths.value_at(it.server.ip()).ports.shared != 0)
+        .get(&connection.client.ip())
+        .is_some_and(|pod| pod.paths.value_at(connection.server.ip()).ports.shared != 0)
         && SourcePorts::of(SHARED_BLOCK)
-            .is_some_and(|shared| shared.range_with(it.source.port()).is_some())
+            .is_some_and(|shared| shared.range_with(connection.source.port()).is_some())
 }
 
-fn connection_key(it: &Connection) -> (u8, SocketAddr, SocketAddr) {
-    (it.protocol, it.client, it.original_destination)
+fn connection_key(connection: &Connection) -> (u8, SocketAddr, SocketAddr) {
+    (
+        connection.protocol,
+        connection.client,
+        connection.original_destination,
+    )
 }
 
 /// Must agree with the chain `exempt`.
-fn is_exempt(plan: &Plan, it: &Connection) -> bool {
-    let server = it.server.ip();
-    let is_plain = (it.source, it.server) == (it.client, it.original_destination);
+fn is_exempt(plan: &Plan, connection: &Connection) -> bool {
+    let server = connection.server.ip();
+    let is_plain = (connection.source, connection.server)
+        == (connection.client, connection.original_destination);
     plan.internal.contains(server)
         || plan
             .network
@@ -466,7 +482,7 @@ fn is_exempt(plan: &Plan, it: &Connection) -> bool {
             .any(|own| own.network.addr() == server)
         || (is_plain
             && plan.lans.iter().any(|lan| lan.contains(&server))
-            && plan.is_bridged(it.client.ip()))
+            && plan.is_bridged(connection.client.ip()))
 }
 
 #[test]

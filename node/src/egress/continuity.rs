@@ -27,7 +27,7 @@ impl Received {
         let connections: Vec<_> = message
             .connections
             .iter()
-            .filter_map(|it| parse_connection(address, it))
+            .filter_map(|tracked| parse_connection(address, tracked))
             .collect();
         let is_whole = connections.len() == message.connections.len();
 
@@ -73,7 +73,7 @@ impl Continuity {
         let port = connection.source.port();
         let block = [self.offered_block, self.kept_block]
             .into_iter()
-            .find(|it| *it != 0)
+            .find(|block| *block != 0)
             .unwrap_or(routed_block);
 
         routed_block == 0 || !is_in_block(port, SHARED_BLOCK) || is_in_block(port, block)
@@ -90,7 +90,7 @@ impl Continuity {
         let block = offered.unwrap_or(self.kept_block);
         let is_complete = !rejected
             .iter()
-            .any(|it| is_in_block(it.source.port(), block));
+            .any(|connection| is_in_block(connection.source.port(), block));
 
         self.pending = Vec::new();
         self.kept_block = if is_complete { block } else { 0 };
@@ -124,12 +124,13 @@ impl Continuity {
             .chain(&self.pending)
             .map(to_tracked_connection)
             .collect();
-        let is_shared = |it: &v1::TrackedConnection| {
-            it.source_port
+        let is_shared = |tracked: &v1::TrackedConnection| {
+            tracked
+                .source_port
                 .try_into()
                 .is_ok_and(|port| is_in_block(port, SHARED_BLOCK))
         };
-        connections.sort_by_cached_key(|it| (!is_live(it), !is_shared(it)));
+        connections.sort_by_cached_key(|tracked| (!is_live(tracked), !is_shared(tracked)));
 
         v1::HandOver {
             address: address.to_string(),
@@ -201,7 +202,7 @@ fn shared_ports_are_kept_only_if_none_of_their_connections_is_lost() {
         next.receive(Received::parse(address, 1, &message), is_hosted);
         assert_eq!(next.pending_import(), Some(&[shared, own, closed][..]));
         assert_eq!(
-            [own, shared].map(|it| next.may_import(&it, 7)),
+            [own, shared].map(|connection| next.may_import(&connection, 7)),
             [true, !is_hosted]
         );
         assert!(

@@ -127,7 +127,7 @@ fn placeholders_take_an_eighth_of_a_local_pods_block() {
             });
         flows
             .filter_map(|flow| build_placeholder(&flow))
-            .filter(|it| is_placeholder(it) && budget.admit(it))
+            .filter(|connection| is_placeholder(connection) && budget.admit(connection))
             .count()
     });
     assert_eq!(admitted, [4_032, 504, 4_032]);

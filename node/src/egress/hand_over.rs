@@ -23,8 +23,8 @@ pub fn export_connections(
         .iter()
         .map(|address| (*address, Vec::new()))
         .collect();
-    for mut connection in Connection::list(netlink, |it| {
-        addresses.contains(&it.source.ip()) && it.can_be_added()
+    for mut connection in Connection::list(netlink, |connection| {
+        addresses.contains(&connection.source.ip()) && connection.can_be_added()
     })? {
         if is_local(connection.client.ip()) {
             // It keeps its translated port when it goes into the tunnel.
@@ -55,26 +55,30 @@ pub fn import_connections(
     let mut import = Import::default();
     let mut added = Vec::new();
     let mut of_local_pods = HashMap::new();
-    for it in continuity.pending_import().unwrap_or_default() {
-        let pod = plan.pods.get(&it.client.ip()).filter(|pod| {
-            let path = pod.paths.value_at(it.server.ip());
-            path.verdict == Verdict::Snat(it.source.ip())
-                && continuity.may_import(it, path.ports.shared)
+    for connection in continuity.pending_import().unwrap_or_default() {
+        let pod = plan.pods.get(&connection.client.ip()).filter(|pod| {
+            let path = pod.paths.value_at(connection.server.ip());
+            path.verdict == Verdict::Snat(connection.source.ip())
+                && continuity.may_import(connection, path.ports.shared)
         });
         match pod {
-            None if is_placeholder(it) => added.push(*it),
+            None if is_placeholder(connection) => added.push(*connection),
             None => import.skipped += 1,
             Some(pod) if pod.is_local => {
-                _ = of_local_pods.insert((it.protocol, it.client, it.server), *it);
+                _ = of_local_pods.insert(
+                    (connection.protocol, connection.client, connection.server),
+                    *connection,
+                );
             }
-            Some(_) => added.push(*it),
+            Some(_) => added.push(*connection),
         }
     }
 
     // The connections of this Node's own Pods are tracked here already, on their way into the
     // tunnel.
-    let in_tunnel = |it: &Connection| (it.protocol, it.source, it.server);
-    let is_handed = |it: &Connection| of_local_pods.contains_key(&in_tunnel(it));
+    let in_tunnel =
+        |connection: &Connection| (connection.protocol, connection.source, connection.server);
+    let is_handed = |connection: &Connection| of_local_pods.contains_key(&in_tunnel(connection));
     let entries = if of_local_pods.is_empty() {
         Vec::new()
     } else {
@@ -118,7 +122,8 @@ pub fn import_connections(
 
 /// Removes the connections of an IP on a block of ports.
 pub fn remove_connections(netlink: &Netlink, address: IpAddr, block: u32) -> io::Result<()> {
-    let is_affected =
-        |it: &Connection| it.source.ip() == address && is_in_block(it.source.port(), block);
+    let is_affected = |connection: &Connection| {
+        connection.source.ip() == address && is_in_block(connection.source.port(), block)
+    };
     Entry::remove_all(netlink, &Entry::list(netlink, is_affected)?)
 }

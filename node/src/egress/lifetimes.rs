@@ -86,7 +86,10 @@ impl Lifetimes {
         end: Instant,
         is_forced: bool,
     ) -> Vec<(IpAddr, io::Error)> {
-        for (address, link) in self.installed.extract_if(.., |it| !wanted.contains(it)) {
+        for (address, link) in self
+            .installed
+            .extract_if(.., |installed| !wanted.contains(installed))
+        {
             if let Err(error) = remove_address(&self.netlink, link, address) {
                 debug!(%error, "failed to remove an address; it will expire");
             }

@@ -41,7 +41,7 @@ impl BgpHealth {
         let has_family = |peer: &&BgpPeerStatus| {
             peer.address
                 .parse()
-                .is_ok_and(|it| Family::from_address(it) == family)
+                .is_ok_and(|address| Family::from_address(address) == family)
         };
         // A router that restarts gracefully keeps the routes that it has.
         let is_up = is_up
@@ -68,7 +68,7 @@ impl BgpHealth {
             .iter()
             .flatten()
             .map(|since| self.deadline(*since))
-            .filter(|it| *it > now)
+            .filter(|deadline| *deadline > now)
             .min()
     }
 

@@ -115,21 +115,22 @@ impl<'a> Pod<'a> {
             is_realised: route.realised,
             ports: ports(route.port_block, route.shared_block),
         };
-        let prefixes = route.by_destination.iter().flat_map(|it| {
+        let prefixes = route.by_destination.iter().flat_map(|destination| {
             let path = Path {
                 verdict: verdict(
-                    !it.egress.is_empty(),
-                    &it.egress,
-                    &it.source,
-                    &it.egress_node,
+                    !destination.egress.is_empty(),
+                    &destination.egress,
+                    &destination.source,
+                    &destination.egress_node,
                 ),
-                egress: &it.egress,
-                source: it.source.parse().ok(),
-                egress_node: &it.egress_node,
-                is_realised: it.realised,
-                ports: ports(it.port_block, it.shared_block),
+                egress: &destination.egress,
+                source: destination.source.parse().ok(),
+                egress_node: &destination.egress_node,
+                is_realised: destination.realised,
+                ports: ports(destination.port_block, destination.shared_block),
             };
-            it.destinations
+            destination
+                .destinations
                 .iter()
                 .filter_map(move |cidr| Some((cidr.parse::<IpNet>().ok()?, path)))
         });
@@ -203,13 +204,13 @@ impl<'a> Plan<'a> {
             .copied()
             .chain(nodes);
         let internal: Networks = internal
-            .chain(NEVER_ROUTED.map(|it| it.parse().expect("a CIDR")))
+            .chain(NEVER_ROUTED.map(|cidr| cidr.parse().expect("a CIDR")))
             .collect();
         let own = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
         let shown = network
             .node_addresses()
-            .filter(|it| own.contains(&it.network.addr()))
-            .map(|it| it.link);
+            .filter(|address| own.contains(&address.network.addr()))
+            .map(|address| address.link);
         let uplinks = find_uplinks(
             network,
             &internal,
@@ -219,7 +220,7 @@ impl<'a> Plan<'a> {
         let lans = network
             .main_routes
             .iter()
-            .filter(|it| it.gateway.is_none() && is_bridge(&it.link));
+            .filter(|route| route.gateway.is_none() && is_bridge(&route.link));
         let lans: Vec<_> = lans.map(|route| route.destination).collect();
         let ports = uplinks
             .iter()
@@ -235,7 +236,11 @@ impl<'a> Plan<'a> {
         let own_ips = own
             .iter()
             .copied()
-            .filter(|ip| network.node_addresses().any(|it| it.network.addr() == *ip))
+            .filter(|ip| {
+                network
+                    .node_addresses()
+                    .any(|address| address.network.addr() == *ip)
+            })
             .collect();
         Plan {
             options,
@@ -291,7 +296,7 @@ impl<'a> Plan<'a> {
     pub fn replace_shared_blocks(&mut self, blocks: &BTreeMap<IpAddr, u32>) {
         let replacement = |path: &Path| {
             path.find_shared_block()
-                .and_then(|(source, now)| blocks.get(&source).filter(|it| **it != now))
+                .and_then(|(source, now)| blocks.get(&source).filter(|block| **block != now))
         };
 
         for pod in self
@@ -328,7 +333,7 @@ impl<'a> Plan<'a> {
         self.network
             .links
             .get(&index)
-            .filter(|it| it.kind == "bridge" && self.uplinks.contains_key(&index))
+            .filter(|link| link.kind == "bridge" && self.uplinks.contains_key(&index))
     }
 
     /// The Node's first IP of each family.
@@ -337,7 +342,7 @@ impl<'a> Plan<'a> {
             self.own_ips
                 .iter()
                 .copied()
-                .find(|it| Family::from_address(*it) == family)
+                .find(|ip| Family::from_address(*ip) == family)
         })
     }
 
@@ -347,7 +352,7 @@ impl<'a> Plan<'a> {
 
     /// Whether this is a Pod of this Node that the Node only bridges to its LAN.
     pub fn is_bridged(&self, pod: IpAddr) -> bool {
-        self.pods.get(&pod).is_some_and(|it| it.is_local)
+        self.pods.get(&pod).is_some_and(|planned| planned.is_local)
             && self
                 .network
                 .route_to(pod)
@@ -364,8 +369,11 @@ impl<'a> Plan<'a> {
 
     /// The leased IPs, and any that are still on an interface.
     pub fn held_ips(&self) -> impl Iterator<Item = IpAddr> {
-        self.leased_ips()
-            .chain(self.network.agent_addresses().map(|it| it.network.addr()))
+        self.leased_ips().chain(
+            self.network
+                .agent_addresses()
+                .map(|address| address.network.addr()),
+        )
     }
 
     /// The addresses that need a lease. A pool that has addresses of Pods or Nodes by mistake must
@@ -380,12 +388,12 @@ impl<'a> Plan<'a> {
         let is_apart = |pool: &IpNet| {
             !networks
                 .iter()
-                .any(|it| it.contains(pool) || pool.contains(it))
+                .any(|network| network.contains(pool) || pool.contains(network))
         };
         let of_nodes = self
             .network
             .node_addresses()
-            .map(|it| it.network.addr())
+            .map(|address| address.network.addr())
             .chain(nodes.values().flatten().copied());
         let pools = of_nodes.fold(
             pools.iter().copied().filter(is_apart).collect(),

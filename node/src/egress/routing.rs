@@ -84,7 +84,7 @@ impl Routing {
         let assigned = orders
             .assignments
             .values()
-            .filter_map(|it| parse_vlan_id(it.vlan));
+            .filter_map(|assignment| parse_vlan_id(assignment.vlan));
         let vlans = orders
             .vlans
             .get(node)
@@ -94,7 +94,7 @@ impl Routing {
             .chain(assigned)
             .collect();
         let trunk = find_main_uplink(network, node, options, orders)
-            .map(|it| vlan::find_trunk(network, it));
+            .map(|uplink| vlan::find_trunk(network, uplink));
         let vlan_errors = vlan::reconcile_links(netlink, network, trunk, &vlans)?;
         let vlan_errors = vlan_errors
             .into_iter()
@@ -108,7 +108,7 @@ impl Routing {
         let tunnel = if forwards {
             Some(
                 desired_tunnel(network, node, options, orders)
-                    .and_then(|it| Ok((it.reconcile(netlink, network)?, it.mtu))),
+                    .and_then(|tunnel| Ok((tunnel.reconcile(netlink, network)?, tunnel.mtu))),
             )
         } else {
             // Its routes go with it.
@@ -133,7 +133,7 @@ impl Routing {
         let exits = orders
             .assignments
             .iter()
-            .map(|(address, it)| (*address, tables.add_exit(*address, it)))
+            .map(|(address, assignment)| (*address, tables.add_exit(*address, assignment)))
             .collect();
         set_rules(netlink, &tables.rules)?;
         let mut unwanted = network
@@ -164,17 +164,17 @@ fn find_main_uplink(
     if let Some(name) = &options.interface {
         return network.link_named(name);
     }
-    let own = orders
-        .nodes
-        .get(node)?
-        .iter()
-        .find_map(|ip| network.node_addresses().find(|it| it.network.addr() == *ip))?;
+    let own = orders.nodes.get(node)?.iter().find_map(|ip| {
+        network
+            .node_addresses()
+            .find(|address| address.network.addr() == *ip)
+    })?;
     let default = network
         .main_routes
         .iter()
-        .find(|it| it.destination.prefix_len() == 0);
+        .find(|route| route.destination.prefix_len() == 0);
     if is_virtual(network.links.get(&own.link)?) {
-        default.map(|it| it.link)
+        default.map(|route| route.link)
     } else {
         Some(own.link)
     }
@@ -190,15 +190,15 @@ fn desired_tunnel(
     let found = listed.iter().find_map(|local| {
         let address = network
             .node_addresses()
-            .find(|it| it.network.addr() == *local)?;
+            .find(|address| address.network.addr() == *local)?;
         let link = network.links.get(&address.link)?;
         let is_virtual = is_virtual(link);
         let outward = network
             .main_routes
             .iter()
-            .filter(|it| is_virtual && it.destination.prefix_len() == 0);
+            .filter(|route| is_virtual && route.destination.prefix_len() == 0);
         let least = outward
-            .filter_map(|it| Some(network.links.get(&it.link)?.mtu))
+            .filter_map(|route| Some(network.links.get(&route.link)?.mtu))
             .min();
         Some((
             *local,
@@ -225,7 +225,7 @@ fn desired_tunnel(
                 tunnel::mac_for_node(name),
                 *addresses
                     .iter()
-                    .find(|it| Family::from_address(**it) == family)?,
+                    .find(|ip| Family::from_address(**ip) == family)?,
             ))
         });
     let vni = options.tunnel_vni;
@@ -258,7 +258,7 @@ pub fn choose_link(
         let is_on_subnet = |link: u32| {
             network
                 .find_lan_address(address)
-                .is_some_and(|it| it.link == link)
+                .is_some_and(|own| own.link == link)
         };
         let best = vlan::find_links(network, id).min_by_key(|link| !is_on_subnet(*link));
         return best.ok_or(ExitError::VlanMissing { id });
@@ -269,7 +269,7 @@ pub fn choose_link(
             .link_named(name)
             .ok_or_else(|| ExitError::InterfaceMissing { name: name.clone() }),
         (None, None) => gateway
-            .and_then(|it| network.route_to(it.addr()))
+            .and_then(|gateway| network.route_to(gateway.addr()))
             .map(|route| route.link)
             .ok_or(ExitError::SubnetMissing { address }),
     }
@@ -291,7 +291,7 @@ pub fn check_vlan(
 /// Whether a route has destinations outside the cluster.
 pub fn leaves_cluster(route: &Route, internal: &Networks) -> bool {
     let ends = [route.destination.network(), route.destination.broadcast()];
-    route.destination.prefix_len() == 0 || !ends.into_iter().all(|it| internal.contains(it))
+    route.destination.prefix_len() == 0 || !ends.into_iter().all(|end| internal.contains(end))
 }
 
 /// The links that lead to other machines. A veth, or a bridge of them, leads to Pods unless
@@ -310,7 +310,7 @@ pub fn find_uplinks(
         .collect();
     let numbered = network
         .node_addresses()
-        .map(|it| it.link)
+        .map(|address| address.link)
         .filter(|link| outward.contains(link));
     // An unnumbered link has only its routes to show. A host route without a gateway may be that of
     // an unknown Pod.
@@ -322,17 +322,21 @@ pub fn find_uplinks(
                         }: &Route| match gateway {
         _ if destination.prefix_len() == 0 => true,
         Some(_) => {
-            outward.contains(link) || network.links.get(link).is_some_and(|it| it.kind == "veth")
+            outward.contains(link)
+                || network
+                    .links
+                    .get(link)
+                    .is_some_and(|device| device.kind == "veth")
         }
         None => outward.contains(link) && destination.prefix_len() < destination.max_prefix_len(),
     };
     let routed = network
         .main_routes
         .iter()
-        .filter(|it| shows_uplink(it) && leaves_cluster(it, internal));
+        .filter(|route| shows_uplink(route) && leaves_cluster(route, internal));
     let all = numbered
         .chain(routed.map(|route| route.link))
-        .chain(network.agent_addresses().map(|it| it.link))
+        .chain(network.agent_addresses().map(|address| address.link))
         .chain(shown);
     all.filter(|index| {
         network
@@ -361,7 +365,7 @@ impl Tables<'_> {
         let families = self
             .network
             .node_addresses()
-            .map(|it| Family::from_address(it.network.addr()));
+            .map(|address| Family::from_address(address.network.addr()));
         for family in families.collect::<BTreeSet<_>>() {
             self.add_gateway_routes(RouteClass::TUNNEL, link, tunnel::next_hop(family).into())?;
             self.rules.push(MarkRule {
@@ -386,7 +390,7 @@ impl Tables<'_> {
         match (
             network
                 .node_addresses()
-                .find(|it| it.network.addr() == address),
+                .find(|own| own.network.addr() == address),
             assignment.epoch,
         ) {
             (Some(own), 0) => {
@@ -442,7 +446,7 @@ impl Tables<'_> {
         let leads_there = |route_class: &RouteClass| {
             self.gateway_routes(*route_class, link, gateway)
                 .iter()
-                .all(|it| known().any(|route| route == it))
+                .all(|wanted| known().any(|route| route == wanted))
         };
         let is_free = |route_class: &RouteClass| {
             known().all(|route| route.table != self.options.table_for(*route_class))
@@ -501,8 +505,8 @@ impl Tables<'_> {
             .network
             .links
             .get(&link)
-            .filter(|it| it.kind != "bridge")
-            .map(|it| it.name.clone());
+            .filter(|device| device.kind != "bridge")
+            .map(|device| device.name.clone());
         let exceptions = ["lo".to_owned()].into_iter().chain(exit);
         let exceptions = exceptions.map(|link| {
             rule(

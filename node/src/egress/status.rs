@@ -124,14 +124,14 @@ impl Reporter {
         });
         self.next.report.carried = carried.collect();
         // kube-proxy puts the addresses of all Services on a dummy link.
-        let own = network.node_addresses().filter(|it| {
+        let own = network.node_addresses().filter(|address| {
             network
                 .links
-                .get(&it.link)
+                .get(&address.link)
                 .is_some_and(|link| link.kind != "dummy")
         });
         self.next.report.own_addresses = own
-            .map(|it| it.network.addr().to_string())
+            .map(|address| address.network.addr().to_string())
             .take(OWN_ADDRESSES_MAX)
             .collect();
         if self.sent.as_ref() != Some(&self.next) || !hand_overs.is_empty() {

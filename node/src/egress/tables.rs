@@ -105,10 +105,10 @@ pub fn end_floating_mappings(
     transaction.ensure_elements(&added);
     transaction.commit(netlink)?;
 
-    let is_ended = |it: &conntrack::Connection| {
-        ended
-            .iter()
-            .any(|(address, _)| [it.original_destination.ip(), it.source.ip()].contains(address))
+    let is_ended = |connection: &conntrack::Connection| {
+        ended.iter().any(|(address, _)| {
+            [connection.original_destination.ip(), connection.source.ip()].contains(address)
+        })
     };
     conntrack::Entry::remove_all(netlink, &conntrack::Entry::list(netlink, is_ended)?)
 }
@@ -165,8 +165,8 @@ pub fn read_counters(netlink: &Netlink, plan: &Plan, state: &State) -> io::Resul
         [&inet, &bridge]
             .iter()
             .take(tables)
-            .filter_map(|it| it.get(chain)?.first())
-            .map(|it| it.packets)
+            .filter_map(|counters| counters.get(chain)?.first())
+            .map(|counter| counter.packets)
             .sum()
     };
     // With br_netfilter, a packet that passes the bridge table also passes the inet table.

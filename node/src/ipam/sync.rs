@@ -229,9 +229,12 @@ impl JournalSync {
                 .directory
                 .read_conflicts()
                 .into_iter()
-                .filter(|it| ended.contains(&it.add.id));
+                .filter(|conflict| ended.contains(&conflict.add.id));
             self.controller
-                .detach(&ended, conflicts.flat_map(|it| it.hosts).collect())
+                .detach(
+                    &ended,
+                    conflicts.flat_map(|conflict| conflict.hosts).collect(),
+                )
                 .await?;
             self.journal.remove_from_spool(&ended)?;
         }
@@ -261,7 +264,10 @@ impl JournalSync {
         let mut waits = Ok(());
         for Record { add, addresses, .. } in self.journal.unreported_records()? {
             let add = Add {
-                requested: addresses.iter().map(|it| it.address.addr()).collect(),
+                requested: addresses
+                    .iter()
+                    .map(|assigned| assigned.address.addr())
+                    .collect(),
                 ..add
             };
             let reported = self
@@ -273,7 +279,7 @@ impl JournalSync {
                         recorded
                             .addresses
                             .iter()
-                            .all(|it| it.address.addr() != **used)
+                            .all(|assigned| assigned.address.addr() != **used)
                     };
                     let missing = add.requested.iter().find(lacks);
                     missing.map_or(Ok(()), |used| {

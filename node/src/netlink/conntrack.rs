@@ -202,7 +202,7 @@ impl Connection {
             let errors = netlink
                 .send_batch(&requests)?
                 .into_iter()
-                .filter(|(_, it)| it.kind() != ErrorKind::AlreadyExists);
+                .filter(|(_, error)| error.kind() != ErrorKind::AlreadyExists);
             rejected.extend(errors.filter_map(|(index, error)| Some((*batch.get(index)?, error))));
         }
         Ok(rejected)
@@ -224,7 +224,7 @@ impl Connection {
         if self.protocol == TCP {
             // The windows cannot be copied, so the kernel must not check them.
             let liberal =
-                CTA_PROTOINFO_TCP_FLAGS.map(|it| attribute(it, [IP_CT_TCP_FLAG_BE_LIBERAL; 2]));
+                CTA_PROTOINFO_TCP_FLAGS.map(|kind| attribute(kind, [IP_CT_TCP_FLAG_BE_LIBERAL; 2]));
             let tcp = liberal
                 .into_iter()
                 .map(ProtoInfoTCP::Other)
@@ -273,8 +273,8 @@ pub fn read_insert_failures(netlink: &Netlink) -> io::Result<u64> {
 
 fn build_message(about: Option<&Connection>, message: ConntrackMessage) -> NetfilterMessage {
     use NetfilterProtoFamily::{IPv4, IPv6, Unspec};
-    let family = about.map_or(Unspec, |it| {
-        Family::from_address(it.client.ip()).pick(IPv4, IPv6)
+    let family = about.map_or(Unspec, |connection| {
+        Family::from_address(connection.client.ip()).pick(IPv4, IPv6)
     });
     NetfilterMessage::new(NetfilterHeader::new(family, 0, 0), message)
 }
@@ -287,8 +287,8 @@ pub(super) fn parse_entry(entry: Attributes<'_>) -> Option<(Connection, Attribut
     let (protocol, client, original_destination) = parse_tuple(tuple)?;
     let (_, server, source) = parse_tuple(entry.get(CTA_TUPLE_REPLY)?)?;
     let timeout_seconds = entry.get_array(CTA_TIMEOUT).map_or(0, u32::from_be_bytes);
-    let tcp = entry.get(CTA_PROTOINFO).and_then(|it| {
-        it.get(CTA_PROTOINFO_TCP)?
+    let tcp = entry.get(CTA_PROTOINFO).and_then(|info| {
+        info.get(CTA_PROTOINFO_TCP)?
             .get_array(CTA_PROTOINFO_TCP_STATE)
     });
     let [tcp_state] = tcp.unwrap_or([0]);

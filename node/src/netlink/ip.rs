@@ -27,7 +27,7 @@ impl Family {
     pub fn from_netlink(family: AddressFamily) -> Option<Family> {
         Family::BOTH
             .into_iter()
-            .find(|it| it.to_netlink() == family)
+            .find(|candidate| candidate.to_netlink() == family)
     }
 
     pub fn to_netlink(self) -> AddressFamily {
@@ -72,11 +72,11 @@ pub fn first_address_after(network: IpNet) -> Option<IpAddr> {
         IpAddr::V4(last) => last
             .to_bits()
             .checked_add(1)
-            .map(|it| IpAddr::V4(it.into())),
+            .map(|bits| IpAddr::V4(bits.into())),
         IpAddr::V6(last) => last
             .to_bits()
             .checked_add(1)
-            .map(|it| IpAddr::V6(it.into())),
+            .map(|bits| IpAddr::V6(bits.into())),
     }
 }
 
@@ -126,7 +126,7 @@ fn networks_contain_all_addresses_except_removed_ones() {
     let networks = ["10.0.0.8/30", "fd00::/64", "10.0.0.9/28", "10.0.0.20/32"];
     let networks: Networks = networks
         .into_iter()
-        .map(|it| it.parse().expect("a CIDR"))
+        .map(|cidr| cidr.parse().expect("a CIDR"))
         .collect();
     let networks = networks.without([10, 0, 0, 5].into());
     for last in 0..32 {

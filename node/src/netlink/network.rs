@@ -97,13 +97,15 @@ impl Network {
             parse_address,
         )?;
         let hops = NextHops::read(netlink);
-        let routes = netlink.dump("listing routes", GetRoute(RouteMessage::default()), |it| {
-            parse_route(it, &hops)
-        })?;
+        let routes = netlink.dump(
+            "listing routes",
+            GetRoute(RouteMessage::default()),
+            |message| parse_route(message, &hops),
+        )?;
         let (main_routes, our_routes) = routes
             .into_iter()
             .flatten()
-            .partition(|it| it.table == u32::from(RouteHeader::RT_TABLE_MAIN));
+            .partition(|route| route.table == u32::from(RouteHeader::RT_TABLE_MAIN));
         Ok(Network {
             links,
             addresses,
@@ -135,7 +137,7 @@ impl Network {
         let ports = self
             .links
             .values()
-            .filter(|it| it.master == Some(index) && !matches!(&*it.kind, "veth" | "tun"));
+            .filter(|port| port.master == Some(index) && !matches!(&*port.kind, "veth" | "tun"));
         self.links.get(&index).is_some_and(is_up)
             && (ports.clone().next().is_none() || ports.clone().any(is_up))
     }
@@ -145,16 +147,18 @@ impl Network {
         let ports = self
             .links
             .iter()
-            .filter(move |(_, it)| it.master == Some(bridge))
-            .map(|(index, it)| (*index, it));
-        ports.filter(|(index, it)| it.kind != "veth" || self.outward_veths.contains(index))
+            .filter(move |(_, port)| port.master == Some(bridge))
+            .map(|(index, port)| (*index, port));
+        ports.filter(|(index, port)| port.kind != "veth" || self.outward_veths.contains(index))
     }
 
     /// The Node's address whose subnet contains `address`. A bridge with only containers or VMs,
     /// such as `docker0`, is no LAN.
     pub fn find_lan_address(&self, address: IpAddr) -> Option<&Address> {
         let is_local_bridge = |link: u32| {
-            self.links.get(&link).is_some_and(|it| it.kind == "bridge")
+            self.links
+                .get(&link)
+                .is_some_and(|device| device.kind == "bridge")
                 && self.outward_ports(link).all(|(_, port)| port.kind == "tun")
                 && self
                     .main_routes
@@ -162,23 +166,22 @@ impl Network {
                     .all(|route| route.link != link || route.gateway.is_none())
         };
         self.node_addresses()
-            .find(|it| it.network.contains(&address) && !is_local_bridge(it.link))
+            .find(|own| own.network.contains(&address) && !is_local_bridge(own.link))
     }
 
     /// The egress IPs that the agent has put on links.
     pub fn agent_addresses(&self) -> impl Iterator<Item = &Address> {
-        let is_of_tunnel =
-            |it: &Address| matches!(it.network.addr(), IpAddr::V4(four) if four.is_link_local());
+        let is_of_tunnel = |address: &Address| matches!(address.network.addr(), IpAddr::V4(four) if four.is_link_local());
         self.addresses
             .iter()
-            .filter(move |it| it.is_ours && !is_of_tunnel(it))
+            .filter(move |address| address.is_ours && !is_of_tunnel(address))
     }
 
     /// The global addresses that the agent did not add.
     pub fn node_addresses(&self) -> impl Iterator<Item = &Address> {
         self.addresses
             .iter()
-            .filter(|it| it.is_global && !it.is_ours)
+            .filter(|address| address.is_global && !address.is_ours)
     }
 
     /// The most specific route of the main table.
@@ -199,7 +202,7 @@ fn parse_link(payload: &[u8]) -> Option<(u32, Link)> {
         name: attributes.get_string(IFLA_IFNAME)?,
         kind: attributes
             .get(IFLA_LINKINFO)
-            .and_then(|it| it.get_string(IFLA_INFO_KIND))
+            .and_then(|info| info.get_string(IFLA_INFO_KIND))
             .unwrap_or_default(),
         alias: attributes.get_string(IFLA_IFALIAS).unwrap_or_default(),
         mac: attributes.get_array(IFLA_ADDRESS),
@@ -212,8 +215,8 @@ fn parse_link(payload: &[u8]) -> Option<(u32, Link)> {
 }
 
 fn parse_vlan(link: Attributes) -> Option<Vlan> {
-    let info = link.get(IFLA_LINKINFO).filter(|it| {
-        it.get_string(IFLA_INFO_KIND)
+    let info = link.get(IFLA_LINKINFO).filter(|info| {
+        info.get_string(IFLA_INFO_KIND)
             .is_some_and(|kind| kind == "vlan")
     })?;
     let id = u16::from_ne_bytes(info.get(IFLA_INFO_DATA)?.get_array(IFLA_VLAN_ID)?);
@@ -257,7 +260,7 @@ fn parse_route(payload: &[u8], hops: &NextHops) -> Option<Vec<Route>> {
     }
     let first = attributes
         .get(RTA_DST)
-        .and_then(|it| from_octets(it.0))
+        .and_then(|destination| from_octets(destination.0))
         .unwrap_or(family.default_route().addr());
     let destination = IpNet::new(first, header.destination_prefix_length).ok()?;
     let table = u32::from_ne_bytes(attributes.get_array(RTA_TABLE)?);

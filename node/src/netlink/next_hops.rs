@@ -39,13 +39,15 @@ impl NextHops {
     pub fn read(netlink: &Netlink) -> NextHops {
         let objects = netlink.dump("listing nexthops", GetNextHop, |payload| {
             let attributes = Attributes(payload.get(HEADER_LEN..)?);
-            let gateway = attributes.get(NHA_GATEWAY).and_then(|it| from_octets(it.0));
+            let gateway = attributes
+                .get(NHA_GATEWAY)
+                .and_then(|attribute| from_octets(attribute.0));
             let group = attributes
                 .get(NHA_GROUP)
                 .into_iter()
-                .flat_map(|it| it.0.chunks(HEADER_LEN));
+                .flat_map(|attribute| attribute.0.chunks(HEADER_LEN));
             let members = group
-                .filter_map(|it| it.first_chunk().copied().map(u32::from_ne_bytes))
+                .filter_map(|member| member.first_chunk().copied().map(u32::from_ne_bytes))
                 .collect();
             let hop = read_u32(attributes, NHA_OIF).map(|link| (link, gateway));
             Some((read_u32(attributes, NHA_ID)?, Object { hop, members }))
@@ -89,7 +91,7 @@ fn parse_gateway(attributes: Attributes) -> Option<IpAddr> {
     from_octets(
         attributes
             .get(RTA_GATEWAY)
-            .map(|it| it.0)
+            .map(|attribute| attribute.0)
             .or_else(|| attributes.get(RTA_VIA)?.0.get(2..))?,
     )
 }

@@ -40,7 +40,7 @@ impl<T: PartialEq> Ranges<T> {
     {
         let mut prefixes: Vec<_> = prefixes
             .into_iter()
-            .filter(|(it, _)| Family::from_address(it.addr()) == family)
+            .filter(|(prefix, _)| Family::from_address(prefix.addr()) == family)
             .collect();
         // Prefixes nest, so in this order no range begins inside the next prefix.
         prefixes.sort_by_key(|(prefix, _)| prefix.prefix_len());
@@ -103,8 +103,8 @@ impl<T> Ranges<T> {
         let starts: BTreeSet<_> = self
             .0
             .iter()
-            .map(|it| it.0)
-            .chain(other.0.iter().map(|it| it.0))
+            .map(|range| range.0)
+            .chain(other.0.iter().map(|range| range.0))
             .collect();
         Ranges::from_starts(
             starts
@@ -132,7 +132,7 @@ fn the_longest_prefix_decides_in_any_order() {
             .enumerate()
             .filter(|(at, _)| (chosen >> at) & 1 == 1);
         let mut prefixes: Vec<(IpNet, _)> = prefixes
-            .map(|(at, it)| (it.parse().expect("a CIDR"), Some(at)))
+            .map(|(at, cidr)| (cidr.parse().expect("a CIDR"), Some(at)))
             .collect();
         prefixes.reverse();
         let ranges = Ranges::by_longest_prefix(Family::V4, None, prefixes.iter().copied());

@@ -59,15 +59,17 @@ pub fn find_misplaced(network: &Network) -> BTreeSet<(IpAddr, u32)> {
     let numbered = links_with_node_ipv4(network);
     let mut passed = BTreeSet::new();
     let mut misplaced = BTreeSet::new();
-    for it in network
+    for address in network
         .addresses
         .iter()
-        .filter(|it| it.network.addr().is_ipv4())
+        .filter(|address| address.network.addr().is_ipv4())
     {
-        if !it.is_ours {
-            passed.extend(it.is_global.then_some(it.link));
-        } else if !passed.contains(&it.link) && (it.is_global || numbered.contains(&it.link)) {
-            misplaced.insert((it.network.addr(), it.link));
+        if !address.is_ours {
+            passed.extend(address.is_global.then_some(address.link));
+        } else if !passed.contains(&address.link)
+            && (address.is_global || numbered.contains(&address.link))
+        {
+            misplaced.insert((address.network.addr(), address.link));
         }
     }
     misplaced
@@ -76,8 +78,8 @@ pub fn find_misplaced(network: &Network) -> BTreeSet<(IpAddr, u32)> {
 fn links_with_node_ipv4(network: &Network) -> BTreeSet<u32> {
     network
         .node_addresses()
-        .filter(|it| it.network.addr().is_ipv4())
-        .map(|it| it.link)
+        .filter(|address| address.network.addr().is_ipv4())
+        .map(|address| address.link)
         .collect()
 }
 

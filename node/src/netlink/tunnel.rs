@@ -64,7 +64,7 @@ impl Tunnel {
         if !network
             .links
             .values()
-            .any(|it| it.name == NAME && it.alias == alias && it.mac == Some(self.mac))
+            .any(|link| link.name == NAME && link.alias == alias && link.mac == Some(self.mac))
         {
             remove(netlink, network)?;
             self.create(netlink)?;
@@ -94,7 +94,7 @@ impl Tunnel {
         if !network
             .addresses
             .iter()
-            .any(|it| it.link == index && it.network.addr() == ADDRESS)
+            .any(|address| address.link == index && address.network.addr() == ADDRESS)
         {
             put_address(netlink, network, index, ADDRESS, u32::MAX)?;
         }

@@ -28,10 +28,15 @@ pub fn find_links(network: &Network, id: u16) -> impl Iterator<Item = u32> {
     let tagged = network
         .links
         .iter()
-        .filter(move |(_, link)| link.vlan.is_some_and(|it| it.id == id));
+        .filter(move |(_, link)| link.vlan.is_some_and(|vlan| vlan.id == id));
     tagged.map(|(index, link)| {
         link.master
-            .filter(|it| network.links.get(it).is_some_and(|it| it.kind == "bridge"))
+            .filter(|master| {
+                network
+                    .links
+                    .get(master)
+                    .is_some_and(|device| device.kind == "bridge")
+            })
             .unwrap_or(*index)
     })
 }
@@ -42,7 +47,7 @@ pub fn find_trunk(network: &Network, uplink: u32) -> u32 {
     let is_bridge = network
         .links
         .get(&uplink)
-        .is_some_and(|it| it.kind == "bridge");
+        .is_some_and(|link| link.kind == "bridge");
     let ports: Vec<_> = network
         .outward_ports(uplink)
         .filter(|(_, port)| is_bridge && port.kind != "tun")
@@ -55,7 +60,7 @@ pub fn find_trunk(network: &Network, uplink: u32) -> u32 {
     network
         .links
         .get(&link)
-        .and_then(|it| it.vlan)
+        .and_then(|device| device.vlan)
         .map_or(link, |vlan| vlan.trunk)
 }
 
@@ -75,7 +80,7 @@ pub fn reconcile_links(
     let needed = wanted - &theirs.collect();
     let changes = netlink.changes();
     let is_needed =
-        |vlan: Vlan| needed.contains(&vlan.id) && trunk.is_none_or(|it| it == vlan.trunk);
+        |vlan: Vlan| needed.contains(&vlan.id) && trunk.is_none_or(|index| index == vlan.trunk);
     let (kept, unwanted): (Vec<_>, Vec<_>) = network
         .links
         .values()

@@ -42,11 +42,11 @@ pub fn blocks(holdings: &[Holding]) -> Vec<Block> {
         let of_family = blocks.len();
         for holding in holdings
             .iter()
-            .filter(|it| !it.former && Family::of(it.address) == family)
+            .filter(|holding| !holding.former && Family::of(holding.address) == family)
         {
             let latest = blocks[of_family..].last_mut();
             if let Some((latest, extended)) =
-                latest.and_then(|it| it.try_extend(holding).map(|extended| (it, extended)))
+                latest.and_then(|block| block.try_extend(holding).map(|extended| (block, extended)))
             {
                 *latest = extended;
                 continue;

@@ -92,7 +92,7 @@ impl Ledger {
             let has_one = || {
                 self.addresses_of_ordinal(id, *ordinal)
                     .iter()
-                    .any(|it| attach.addresses.contains(it))
+                    .any(|address| attach.addresses.contains(address))
             };
             id.network().is_none()
                 || (attach.id.interface != DEFAULT_INTERFACE

@@ -74,7 +74,7 @@ impl Ledger {
                 || entry
                     .ordinal
                     .as_ref()
-                    .is_some_and(|it| ordinals.contains(it))
+                    .is_some_and(|ordinal| ordinals.contains(ordinal))
         };
         let gone = self
             .observed_addresses(&id)
@@ -127,11 +127,11 @@ impl Ledger {
             .gone
             .iter()
             .copied()
-            .filter(|it| !entries.contains_key(it))
+            .filter(|address| !entries.contains_key(address))
             .collect();
         for address in gone
             .into_iter()
-            .filter(|it| self.is_observed(&pool, *it))
+            .filter(|address| self.is_observed(&pool, *address))
             .collect::<Vec<_>>()
         {
             left = left || !goes_on(self);

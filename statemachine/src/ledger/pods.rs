@@ -173,7 +173,7 @@ impl Ledger {
         if let Some(address) = current
             .iter()
             .chain(former.into_iter().flatten())
-            .find(|it| reported.contains(it))
+            .find(|address| reported.contains(address))
         {
             return Some(*address);
         }

@@ -75,11 +75,14 @@ impl fmt::Display for Table {
                     .unwrap_or_default()
             )?;
             for rule in &chain.rules {
-                let attributes = rule.expressions.iter().flat_map(|it| match it {
-                    ListAttribute::Element(attributes) => attributes,
-                    other => panic!("{other:?} is no expression"),
-                });
-                let expressions = attributes.filter_map(|it| match it {
+                let attributes = rule
+                    .expressions
+                    .iter()
+                    .flat_map(|expression| match expression {
+                        ListAttribute::Element(attributes) => attributes,
+                        other => panic!("{other:?} is no expression"),
+                    });
+                let expressions = attributes.filter_map(|attribute| match attribute {
                     ExpressionAttribute::Data(data) => Some(format_expression(data)),
                     _ => None,
                 });

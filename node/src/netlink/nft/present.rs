@@ -104,7 +104,7 @@ impl KernelTable {
             let all = dump_elements(netlink, table, &set, parse_element)?;
             // Where one interval ends and the next begins, the start counts.
             let (mut elements, starts): (Elements, Elements) =
-                all.into_iter().partition(|(_, it)| *it == Value::End);
+                all.into_iter().partition(|(_, value)| *value == Value::End);
             elements.extend(starts);
             present.sets.insert(set, elements);
         }
@@ -205,10 +205,10 @@ pub fn read_expiries(
     table: TableId,
     set: &str,
 ) -> io::Result<BTreeMap<IpAddr, Duration>> {
-    let read = |it: Attributes| {
-        let left = u64::from_be_bytes(it.get_array(NFTA_SET_ELEM_EXPIRATION)?);
+    let read = |element: Attributes| {
+        let left = u64::from_be_bytes(element.get_array(NFTA_SET_ELEM_EXPIRATION)?);
         Some((
-            from_octets(&parse_element(it)?.0)?,
+            from_octets(&parse_element(element)?.0)?,
             Duration::from_millis(left),
         ))
     };
@@ -230,14 +230,14 @@ pub fn read_flows(
     table: TableId,
     set: &str,
 ) -> io::Result<Vec<(IpAddr, SocketAddr, Duration)>> {
-    let read = |it: Attributes| {
-        let (key, _) = parse_element(it)?;
+    let read = |element: Attributes| {
+        let (key, _) = parse_element(element)?;
         // The port is padded to four bytes.
         let (addresses, [high, low, ..]) = key.split_last_chunk::<4>()?;
         let (client, server) = addresses.split_at(addresses.len() / 2);
 
         let server = SocketAddr::new(from_octets(server)?, u16::from_be_bytes([*high, *low]));
-        let left = u64::from_be_bytes(it.get_array(NFTA_SET_ELEM_EXPIRATION)?);
+        let left = u64::from_be_bytes(element.get_array(NFTA_SET_ELEM_EXPIRATION)?);
         Some((from_octets(client)?, server, Duration::from_millis(left)))
     };
 
@@ -269,7 +269,7 @@ fn dump_elements<T>(
         let list = Attributes::from_netfilter(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)?;
         Some(
             list.entries()
-                .filter_map(|(_, it)| read(it))
+                .filter_map(|(_, element)| read(element))
                 .collect::<Vec<_>>(),
         )
     })?;
@@ -291,10 +291,14 @@ pub fn has_reverse_path_filter(netlink: &Netlink, table: TableId) -> io::Result<
 
 /// The attributes of a rule's first expression of this name.
 fn find_expression<'a>(rule: Attributes<'a>, name: &str) -> Option<Attributes<'a>> {
-    let mut expressions = rule.get(NFTA_RULE_EXPRESSIONS)?.entries().map(|(_, it)| it);
+    let mut expressions = rule
+        .get(NFTA_RULE_EXPRESSIONS)?
+        .entries()
+        .map(|(_, expression)| expression);
     expressions
-        .find(|it| {
-            it.get_string(NFTA_EXPR_NAME)
+        .find(|expression| {
+            expression
+                .get_string(NFTA_EXPR_NAME)
                 .is_some_and(|found| found == name)
         })?
         .get(NFTA_EXPR_DATA)

@@ -35,10 +35,10 @@ pub async fn remove_silent_agents(node: Node, last_seen: Arc<LastSeen>) {
             });
         });
 
-        let (agents, silence) = node.read(|it| {
+        let (agents, silence) = node.read(|ledger| {
             (
-                agents_of_deleted_nodes(it),
-                last_seen::heartbeat_timeout(it.tables().agents().len()),
+                agents_of_deleted_nodes(ledger),
+                last_seen::heartbeat_timeout(ledger.tables().agents().len()),
             )
         });
         let is_silent = |node| {
@@ -47,7 +47,7 @@ pub async fn remove_silent_agents(node: Node, last_seen: Arc<LastSeen>) {
         };
         for agent in agents
             .iter()
-            .filter(|it| is_silent(&it.node))
+            .filter(|agent| is_silent(&agent.node))
             .cloned()
             .collect::<Vec<_>>()
         {

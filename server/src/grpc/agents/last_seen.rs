@@ -91,7 +91,7 @@ impl LastSeen {
         now.saturating_duration_since(
             term.last_heartbeats
                 .get(node)
-                .map_or(term.began, |it| it.at),
+                .map_or(term.began, |heartbeat| heartbeat.at),
         ) >= silence
     }
 
@@ -124,7 +124,7 @@ impl LastSeen {
         let last = term
             .as_mut()
             .and_then(|term| term.last_heartbeats.get_mut(&agent.node));
-        let Some(last) = last.filter(|it| it.boot == agent.boot) else {
+        let Some(last) = last.filter(|heartbeat| heartbeat.boot == agent.boot) else {
             return true;
         };
 
@@ -159,12 +159,13 @@ impl LastSeen {
             if term.last_heartbeats.len() == term.last_heartbeats.capacity()
                 && !term.last_heartbeats.contains_key(&agent.node)
             {
-                term.last_heartbeats.retain(|_, it| is_recent(it.at));
+                term.last_heartbeats
+                    .retain(|_, heartbeat| is_recent(heartbeat.at));
             }
             let is_taken = term
                 .last_heartbeats
                 .get(&agent.node)
-                .is_some_and(|it| it.boot != agent.boot && is_recent(it.at));
+                .is_some_and(|heartbeat| heartbeat.boot != agent.boot && is_recent(heartbeat.at));
             if is_taken || (is_recorded.is_some() && is_recent(term.began)) {
                 return false;
             }

@@ -61,7 +61,7 @@ impl Bindings {
             .get(uid_hash(uid))
             .into_iter()
             .filter_map(with_pod)
-            .filter(|(_, it)| it.pod.uid == uid)
+            .filter(|(_, binding)| binding.pod.uid == uid)
             .collect()
     }
 

@@ -537,9 +537,11 @@ impl Derive for AttachmentRow {
             &mut self.boot,
             &mut self.pod.namespace,
         ];
-        let ours = ours
-            .into_iter()
-            .chain(self.addresses.iter_mut().map(|it| &mut it.gateway));
+        let ours = ours.into_iter().chain(
+            self.addresses
+                .iter_mut()
+                .map(|address| &mut address.gateway),
+        );
         let theirs = [
             &other.node,
             &other.interface,
@@ -549,7 +551,7 @@ impl Derive for AttachmentRow {
         ];
         let theirs = theirs
             .into_iter()
-            .chain(row.addresses.iter().map(|it| &it.gateway));
+            .chain(row.addresses.iter().map(|address| &address.gateway));
         ours.zip(theirs)
             .filter(|(ours, theirs)| *ours == *theirs)
             .for_each(|(ours, theirs)| ours.clone_from(theirs));

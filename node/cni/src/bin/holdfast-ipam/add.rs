@@ -35,11 +35,11 @@ pub fn handle_add(call: &Call, mut ipam: Ipam, directory: &Directory) -> Result<
     ipam.routes.retain(|route| {
         addresses
             .iter()
-            .any(|it| it.gateway.is_ipv4() == route.dst.addr().is_ipv4())
+            .any(|address| address.gateway.is_ipv4() == route.dst.addr().is_ipv4())
     });
-    let to_item = |it: &Address| match ipam.select_gateway(&call.config, it) {
-        Some(gateway) => json!({"address": it.address, "gateway": gateway}),
-        None => json!({"address": it.address}),
+    let to_item = |address: &Address| match ipam.select_gateway(&call.config, address) {
+        Some(gateway) => json!({"address": address.address, "gateway": gateway}),
+        None => json!({"address": address.address}),
     };
     Ok(
         json!({"ips": addresses.iter().map(to_item).collect::<Value>(), "routes": ipam.routes, "dns": ipam.dns}),

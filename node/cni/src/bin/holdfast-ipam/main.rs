@@ -97,9 +97,9 @@ fn handle_gc(call: &Call, directory: &Directory, called: SystemTime) -> Result<(
         ..
     } in directory.records().map_err(directory_error(directory))?
     {
-        let is_valid = valid
-            .iter()
-            .any(|it| it.container == add.id.container() && it.ifname == add.id.interface());
+        let is_valid = valid.iter().any(|attachment| {
+            attachment.container == add.id.container() && attachment.ifname == add.id.interface()
+        });
         let is_gone = || has_namespace(unseen_netns.as_ref().unwrap_or(&add.netns)) == Some(false);
         if add.network == network && began < called && !is_valid && is_gone() {
             result = result.and(directory.end(&add.id));
