@@ -11,9 +11,14 @@ const REDACTED: &str = "REDACTED";
 
 /// How the name of a credential ends. The name of its file, such as `--token-file`, does not.
 const NAME_END: &str = "(?i:token|passwords?|passwd|passphrase|_pass|psk|secret|credentials?|authorization|(?:[_-]|api|access|auth|secret|private)key(?:_id|-data)?)";
-/// A quoted value, whose quotes are escaped in a JSON log, or a word. A structure such as
-/// `Some("a b")` may nest, so it takes the rest of the line.
-const VALUE: &str = r#"(?:\\*"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|[A-Za-z]*[(\[{].*|\S+)"#;
+/// The names that need only a blank before their value. A bare "token" or "Secret" is common in
+/// messages.
+const SPACED_NAME_END: &str = "(?i:password|passwd|passphrase|_pass|_key|_token|_secret)";
+/// curl's flags that take `USER:PASSWORD`.
+const USER_FLAG: &str = "(?:-[a-zA-Z]*[uU]|--(?:proxy-)?user)";
+/// A quoted value, whose quotes are escaped in a JSON log, or else the rest of the line: nothing
+/// shows where an unquoted value ends.
+const VALUE: &str = r#"(?:\\*"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|\S.*)"#;
 /// Blanks, and the colour codes that a logger puts around a field's name.
 const GAP: &str = r"(?:[ \t]|\x1b\[[0-9;]*m)*";
 
@@ -33,9 +38,11 @@ const KEPT_ANNOTATIONS: [&str; 3] = [".holdfast.dev/", ".antrea.io/", ".cni.cncf
 
 static CREDENTIAL_NAME: LazyLock<Regex> =
     LazyLock::new(|| compile_pattern(&format!("{NAME_END}$")));
+static USER_ARGUMENT: LazyLock<Regex> =
+    LazyLock::new(|| compile_pattern(&format!("^{USER_FLAG}$")));
 
 /// The forms of credentials, in the order in which they are replaced. The first group stays.
-static CREDENTIAL_FORMS: LazyLock<[Regex; 13]> = LazyLock::new(|| {
+static CREDENTIAL_FORMS: LazyLock<[Regex; 14]> = LazyLock::new(|| {
     [
         // A log may end, or begin, within a key.
         r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
@@ -56,9 +63,10 @@ static CREDENTIAL_FORMS: LazyLock<[Regex; 13]> = LazyLock::new(|| {
         format!("(<[A-Za-z]*{NAME_END}(?:-[0-9]+)?>)[^<\n]+").as_str(),
         // In JSON, such as a network's configuration, the value may be on the next line.
         format!(r#"({NAME_END}"\s*:\s*\n\s*){VALUE}"#).as_str(),
-        format!(r#"({NAME_END}\\*["']?{GAP}[=:]{GAP}){VALUE}"#).as_str(),
+        format!(r#"({NAME_END}\\*["']?{GAP}[=:]{GAP}|{SPACED_NAME_END}[ \t]+){VALUE}"#).as_str(),
         // A flag in a command line, or in a printed list of arguments.
         format!(r#"(--[a-z-]*{NAME_END}(?:[ \t]+|\\*["'], ?)){VALUE}"#).as_str(),
+        format!(r#"((?:^|[\s"']){USER_FLAG}[ \t=,"'\\]*[\w.@$\\{{}}()-]*:){VALUE}"#).as_str(),
     ]
     .map(compile_pattern)
 });
@@ -121,12 +129,13 @@ impl Redactor {
         match value {
             Value::String(text) => *text = self.redact_text(text),
             Value::Array(items) => {
-                let mut follows_flag = false;
+                let mut previous = String::new();
                 for item in items {
-                    if follows_flag {
+                    let word = item.as_str().unwrap_or_default().to_owned();
+                    if is_credential_argument(&previous, &word) {
                         *item = REDACTED.into();
                     }
-                    follows_flag = item.as_str().is_some_and(is_credential_flag);
+                    previous = word;
                     self.redact_json(item);
                 }
             }
@@ -146,6 +155,11 @@ impl Redactor {
 /// Whether an argument is a flag, without its value, that takes a credential.
 fn is_credential_flag(word: &str) -> bool {
     word.starts_with('-') && !word.contains('=') && CREDENTIAL_NAME.is_match(word)
+}
+
+fn is_credential_argument(previous: &str, word: &str) -> bool {
+    // Other programs have a `-u` too, as in `python -u main.py`.
+    is_credential_flag(previous) || (USER_ARGUMENT.is_match(previous) && word.contains(':'))
 }
 
 /// The name and the value of an environment variable, or of a probe's HTTP header.
@@ -256,7 +270,7 @@ mod tests {
             ("sent Bearer 0123456789", "sent Bearer REDACTED"),
             (
                 "AWS_SECRET_ACCESS_KEY=x/x b",
-                "AWS_SECRET_ACCESS_KEY=REDACTED b",
+                "AWS_SECRET_ACCESS_KEY=REDACTED",
             ),
             ("cluster-token = 'x x' b", "cluster-token = REDACTED b"),
             (
@@ -265,7 +279,7 @@ mod tests {
             ),
             (
                 "serve --cluster-token xx -v",
-                "serve --cluster-token REDACTED -v",
+                "serve --cluster-token REDACTED",
             ),
         ] {
             assert_eq!(redactor.redact_text(text), redacted);
@@ -288,7 +302,21 @@ mod tests {
             "<Token-0>planted</Token-0><SessionToken>planted</SessionToken>",
             "client-key-data: planted",
             "{\"k8s_auth_token\":\n \"planted\"}",
-            "psk=planted authKey=planted etcd_pass=planted",
+            "psk=planted",
+            "authKey=planted",
+            "etcd_pass=planted",
+            "password: a planted",
+            "TOKEN=a planted",
+            "--password a planted",
+            "machine a login me password planted",
+            "neighbor 10.0.0.1 Password\t'a planted'",
+            "auth_pass planted",
+            "aws configure set aws_secret_access_key planted",
+            "curl -u me:planted",
+            "curl -sSume:planted",
+            "curl --user='me@a.test:a planted'",
+            "curl --proxy-user ${USER}:planted",
+            "[\"curl\", \"-u\", \"me:planted\"]",
         ] {
             let redacted = redactor.redact_text(&format!("{text}\nnext line"));
 
@@ -325,6 +353,7 @@ mod tests {
         let original = json!({
             "annotations": {"ipam.antrea.io/ippools": "pods"},
             "image": "holdfast:1@sha256:00",
+            "command": ["sh", "-u", "-c", "date -u +%H:%M"],
             "args": ["--token-file", "/run/token", "--secrets=holdfast"],
             "env": [{"name": "HOLDFAST_KEY_FILE", "value": "/etc/tls.key"}],
             "secret": {"secretName": "holdfast-replicas"},
@@ -346,6 +375,7 @@ mod tests {
                 {"name": "HOLDFAST_CLUSTER_TOKEN", "value": "planted-11"},
                 {"name": "HTTPS_PROXY", "value": "me:planted-3@proxy"},
             ],
+            "command": ["curl", "-u", "me:planted-5"],
             "data": {"password": "planted-4"},
         });
         let redactor = Redactor::new([&pod]);
