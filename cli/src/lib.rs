@@ -133,6 +133,7 @@ fn report_exit(result: Result<(), Failure>) -> ExitCode {
         Ok(()) | Err(Failure::Closed) => ExitCode::SUCCESS,
         Err(failure) => {
             commands::eprint_lines(format_args!("{}: {failure}", plugin::command_name()));
+            command_line::print_failure_tip();
             ExitCode::from(failure.exit_code())
         }
     }

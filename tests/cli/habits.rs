@@ -119,6 +119,7 @@ fn a_near_miss_gets_the_right_command() {
         ("status --kubernetes a/b", "--kubernetes=a/b"),
         ("--kubernetes a/b status", "--kubernetes=a/b"),
         ("pool --kubernetes a/b list", "--kubernetes=a/b"),
+        ("status --kubernetes hf", "--kubernetes=hf/holdfast"),
         ("status --mode antrea", "only serve, dev and preflight"),
         ("history egress web", "--egress NAME"),
         ("history egress/web", "--egress NAME"),
@@ -144,5 +145,27 @@ fn a_near_miss_gets_the_right_command() {
 
         assert!(ran.err.contains(tip), "{line}: {ran:#?}");
         assert!(!ran.err.contains("similar"), "{line}: {ran:#?}");
+    }
+}
+
+#[test]
+fn an_install_that_is_taken_for_an_argument_gets_a_tip() {
+    for (line, code, has_tip) in [
+        ("explain --kubernetes a/b web", 2, true),
+        ("explain web --kubernetes a/b", 2, true),
+        ("bug-report --kubernetes a/b", 1, true),
+        ("bug-report --kubernetes a/b.tar.gz", 1, false),
+        ("bug-report a/b --kubernetes", 1, false),
+        ("pool --kubernetes lsit", 2, false),
+        ("serve --kubernetes hf", 2, false),
+    ] {
+        let args: Vec<&str> = line.split(' ').chain(["--kubeconfig=missing"]).collect();
+        let ran = holdfast_test_support::holdfast(&args).expect(code);
+
+        assert_eq!(
+            ran.err.contains("write --kubernetes="),
+            has_tip,
+            "{line}: {ran:#?}"
+        );
     }
 }

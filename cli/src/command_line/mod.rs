@@ -37,6 +37,14 @@ pub fn parse_args(mut command: Command) -> ArgMatches {
     matches
 }
 
+/// After a failure, prints a tip if the arguments may have been meant differently.
+pub fn print_failure_tip() {
+    let typed: Vec<OsString> = std::env::args_os().collect();
+    if let Some(tip) = tips::tip_for_failure(&typed) {
+        eprint_line(format_args!("  tip: {tip}"));
+    }
+}
+
 /// Prints the help or the usage error, and exits.
 pub fn exit_with_error(error: &clap::Error) -> ! {
     if !error.use_stderr() {

@@ -130,6 +130,7 @@ pub fn add_tip(mut error: Error, words: &[OsString]) -> Error {
                         .or_else(|| tip_for_phrase(word, words))
                         .or_else(|| tip_for_word(word))
                         .or_else(|| tip_for_missing_equals(word, words))
+                        .or_else(|| tip_for_namespace(error.kind(), word, words))
                 })
         }
         // `dev` takes the word after `--kubernetes` for a directory.
@@ -228,6 +229,34 @@ fn tip_for_missing_equals(word: &str, words: &[OsString]) -> Option<String> {
             escape::line(value)
         )
     })
+}
+
+/// For `status --kubernetes NAMESPACE`.
+fn tip_for_namespace(kind: ErrorKind, word: &str, words: &[OsString]) -> Option<String> {
+    // Clap corrects a mistyped subcommand, and `serve` connects to no install.
+    if kind != ErrorKind::UnknownArgument || words.iter().any(|typed| typed == "serve") {
+        return None;
+    }
+
+    let value = find_word_after("--kubernetes", words)?;
+    (value == word && resembles_dns_label(value)).then(|| {
+        format!("for the install in the Namespace {value}, write --kubernetes={value}/holdfast")
+    })
+}
+
+/// The tip for a command that has failed with `--kubernetes NAMESPACE/NAME`. The parser must accept
+/// that, because `explain --kubernetes shop/kafka` is correct.
+pub fn tip_for_failure(words: &[OsString]) -> Option<String> {
+    let value = find_word_after("--kubernetes", words)?;
+    let (namespace, name) = value.split_once('/')?;
+
+    (resembles_dns_label(namespace) && resembles_dns_label(name))
+        .then(|| format!("if {value} is the controller's StatefulSet, write --kubernetes={value}"))
+}
+
+fn resembles_dns_label(text: &str) -> bool {
+    let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    text.starts_with(is_alphanumeric) && text.chars().all(|c| is_alphanumeric(c) || c == '-')
 }
 
 /// Unlike `explain`, `history` takes a name only after the flag of its kind.
