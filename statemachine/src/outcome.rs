@@ -515,19 +515,28 @@ pub enum Ineligible {
     Excluded,
 }
 
+impl Ineligible {
+    /// The reason as conditions and metric labels spell it.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Ineligible::NotReady => "NotReady",
+            Ineligible::NoAgent => "NoAgent",
+            Ineligible::NotLinux => "NotLinux",
+            Ineligible::SelectorMismatch => "SelectorMismatch",
+            Ineligible::Drained => "Drained",
+            Ineligible::Excluded => "Excluded",
+            Ineligible::AtCapacity { .. } => "AtCapacity",
+        }
+    }
+}
+
 impl fmt::Display for Ineligible {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Ineligible::NotReady => f.write_str("NotReady"),
-            Ineligible::NoAgent => f.write_str("NoAgent"),
-            Ineligible::NotLinux => f.write_str("NotLinux"),
-            Ineligible::SelectorMismatch => f.write_str("SelectorMismatch"),
-            Ineligible::Drained => f.write_str("Drained"),
-            Ineligible::Excluded => f.write_str("Excluded"),
-            Ineligible::AtCapacity { carried, capacity } => {
-                write!(f, "AtCapacity {carried}/{capacity}")
-            }
+        f.write_str(self.name())?;
+        if let Ineligible::AtCapacity { carried, capacity } = self {
+            write!(f, " {carried}/{capacity}")?;
         }
+        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use holdfast_k8s_objects::EgressSpec;
 use holdfast_k8s_objects::opaque_fields::OpaqueFields;
 use holdfast_k8s_objects::reasons::{ConditionReason, ConditionType};
+use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::row::{EgressRow, PlacementRow};
 use holdfast_statemachine::scheduler::Explanation;
 use holdfast_statemachine::session::Life;
@@ -210,6 +211,7 @@ fn describe_unready_node(
 }
 
 /// The number of Nodes for each reason why an IP can be unassigned, in the order of the tests.
+/// The last item counts the Nodes that pass them all.
 pub fn count_ineligible_nodes(explanation: &Explanation) -> Vec<(u32, &'static str)> {
     // Without `..`, a new reason does not compile until it has a name.
     let Explanation {
@@ -224,15 +226,19 @@ pub fn count_ineligible_nodes(explanation: &Explanation) -> Vec<(u32, &'static s
         stays: _,
         nodes: _,
     } = *explanation;
+    let full = Ineligible::AtCapacity {
+        carried: 0,
+        capacity: 0,
+    };
 
     vec![
-        (not_ready, "NotReady"),
-        (no_agent, "NoAgent"),
-        (not_linux, "NotLinux"),
-        (selector_mismatch, "SelectorMismatch"),
-        (drained, "Drained"),
-        (excluded, "Excluded"),
-        (at_capacity, "AtCapacity"),
+        (not_ready, Ineligible::NotReady.name()),
+        (no_agent, Ineligible::NoAgent.name()),
+        (not_linux, Ineligible::NotLinux.name()),
+        (selector_mismatch, Ineligible::SelectorMismatch.name()),
+        (drained, Ineligible::Drained.name()),
+        (excluded, Ineligible::Excluded.name()),
+        (at_capacity, full.name()),
         (eligible, "NotOnRing"),
     ]
 }

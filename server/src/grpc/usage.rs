@@ -6,6 +6,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use holdfast_api::v1;
+use holdfast_k8s_status::count_ineligible_nodes;
 use holdfast_statemachine::ledger::Usage;
 use holdfast_statemachine::scheduler::Explanation;
 use holdfast_statemachine::{Ledger, Name, PoolId, Revision, Store, Tables};
@@ -161,8 +162,11 @@ fn count_unplaced_by_reason(
     store: &Store,
     pools: impl Iterator<Item = (IpAddr, u64)>,
 ) -> BTreeMap<&'static str, u64> {
-    let mut counts =
-        BTreeMap::from(unplaced_reasons(&Explanation::default()).map(|(reason, _)| (reason, 0)));
+    let mut counts: BTreeMap<_, u64> = unplaced_reasons(&Explanation::default())
+        .into_iter()
+        .map(|(reason, _)| (reason, 0))
+        .collect();
+
     for (address, count) in pools {
         let explanation = store
             .read(|ledger| ledger.explain_address(address))
@@ -179,18 +183,17 @@ fn count_unplaced_by_reason(
 
 /// Each reason, and whether it applies. The first that does is the last check of R11.1 that any
 /// Node reaches.
-fn unplaced_reasons(nodes: &Explanation) -> [(&'static str, bool); 9] {
-    [
-        ("NotChosen", nodes.eligible > 0),
-        ("AtCapacity", nodes.at_capacity > 0),
-        ("Excluded", nodes.excluded > 0),
-        ("Drained", nodes.drained > 0),
-        ("SelectorMismatch", nodes.selector_mismatch > 0),
-        ("NotLinux", nodes.not_linux > 0),
-        ("NoAgent", nodes.no_agent > 0),
-        ("NotReady", nodes.not_ready > 0),
-        ("NoNode", true),
-    ]
+fn unplaced_reasons(nodes: &Explanation) -> Vec<(&'static str, bool)> {
+    // The metric has its own name for the last count, which is of the eligible Nodes.
+    let mut counts = count_ineligible_nodes(nodes);
+    counts.pop();
+
+    let mut reasons = vec![("NotChosen", nodes.eligible > 0)];
+    for (count, reason) in counts.into_iter().rev() {
+        reasons.push((reason, count > 0));
+    }
+    reasons.push(("NoNode", true));
+    reasons
 }
 
 /// Visits each row of a table, in batches of [`BATCH_ROWS`].
