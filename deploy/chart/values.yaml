@@ -23,7 +23,7 @@ storage:
     # Must be a dedicated directory: it is given to the Pod's fsGroup.
     path: /var/lib/holdfast
     # The type of new PersistentVolumes: `hostPath` or `local`. Argo CD and `helm template` cannot see existing ones,
-    # so they need `local` for those of 0.2.0.
+    # so with them it must match the type of those.
     volumeType: hostPath
 # If empty and storage.local is disabled, the cluster's default StorageClass is used.
 storageClass: ""

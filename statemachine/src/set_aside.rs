@@ -81,10 +81,7 @@ impl SetAsideReason {
             SetAsideReason::Conflict => ("conflict", "another host answered for it"),
             SetAsideReason::PoolChange => ("pool-change", "its pool was deleted or lost it"),
             SetAsideReason::InUse => ("in-use", "a deleted Pod may still run with it"),
-            SetAsideReason::Unknown => (
-                "unknown",
-                "no reason is stored below cluster version 5, or in mode antrea",
-            ),
+            SetAsideReason::Unknown => ("unknown", "no reason is stored, as in mode antrea"),
         }
     }
 }
