@@ -129,7 +129,7 @@ impl FloatingImport<'_> {
             float.addresses.clear();
             actions.push(Action::Float(float));
         }
-        self.propose_with_retry(actions).await?;
+        self.propose_in_entries(actions).await?;
         Ok(skipped)
     }
 
@@ -156,7 +156,7 @@ impl FloatingImport<'_> {
         }
 
         let actions = allowed.iter().cloned().map(Action::Float).collect();
-        let outcomes = self.propose_with_retry(actions).await?;
+        let outcomes = self.propose_in_entries(actions).await?;
         for (float, outcome) in allowed.iter().zip(outcomes) {
             if let Err(rejection) = outcome {
                 skipped.push(describe_skipped(float, &rejection.to_string()));
@@ -184,7 +184,7 @@ impl FloatingImport<'_> {
                 .map(|grant| Action::Adopt(Adopt::Revoke(vec![grant])))
                 .collect()
         });
-        self.propose_with_retry(revocations).await.map(drop)
+        self.propose_in_entries(revocations).await.map(drop)
     }
 
     fn list_vanished_pods(&self) -> Vec<Key> {
@@ -227,8 +227,8 @@ impl FloatingImport<'_> {
         Some(float)
     }
 
-    /// Returns an outcome for each action.
-    async fn propose_with_retry(&self, actions: Vec<Action>) -> Result<Outcomes, Deposed> {
+    /// Splits the actions into entries that fit, and retries until each action has an outcome.
+    async fn propose_in_entries(&self, actions: Vec<Action>) -> Result<Outcomes, Deposed> {
         let mut outcomes = Outcomes::new();
         let mut entry_size = ENTRY_MAX;
         let mut failures = 0;
