@@ -541,19 +541,31 @@ fn networks_without_ipam_get_a_warning_and_the_replicas_stay_in_the_host_network
     );
 }
 
-#[test]
-fn the_manifest_of_the_readme_applies_after_its_pools() {
-    let readme = include_str!("../../../../README.md");
-    let between = |start: &str, end: &str| {
-        readme
-            .split_once(start)
-            .and_then(|it| it.1.split(end).next())
-            .expect(start)
-    };
-    let pools = between("[pools](", ")");
-    let manifest = between("```yaml\n", "```");
+/// The text of a page from the first `start` to the next `end`.
+fn extract_between<'a>(page: &'a str, start: &str, end: &str) -> &'a str {
+    page.split_once(start)
+        .and_then(|(_, rest)| rest.split(end).next())
+        .expect(start)
+}
 
-    let script = format!("kubectl apply -f {pools}; kubectl apply -f - <<< '{manifest}'");
+#[test]
+fn the_manifest_of_the_readme_applies() {
+    let readme = include_str!("../../../../README.md");
+    let manifest = extract_between(readme, "```yaml\n", "```");
+
+    let script = format!("kubectl apply -f - <<< '{manifest}'");
+    new_control_plane()
+        .shell(Path::new(ROOT), &script)
+        .expect(0);
+}
+
+#[test]
+fn the_manifest_of_the_bridged_example_applies_after_its_pools() {
+    let page = include_str!("../../../../docs/bridged-example.md");
+    let pools = extract_between(page, "[pools](", ")");
+    let manifest = extract_between(page, "```yaml\n", "```");
+
+    let script = format!("kubectl apply -f docs/{pools}; kubectl apply -f - <<< '{manifest}'");
     new_control_plane()
         .shell(Path::new(ROOT), &script)
         .expect(0);
