@@ -3,6 +3,7 @@
 //!
 //! The control plane and most Pods stay outside the VM, in a lab of the Egress tier.
 
+mod floating;
 mod guest;
 
 use std::net::{IpAddr, UdpSocket};
@@ -25,6 +26,7 @@ fn main() -> ExitCode {
     let cases: &[Case<Guest>] = &[
         case!(a_missing_module_is_reported_and_loaded_once_it_is_there),
         case!(vlans_and_bonds_carry_traffic_and_are_fenced),
+        case!(floating::both_directions_use_the_vlan_of_its_pool),
     ];
     lan::main(vec![Suite::new("kernel", cases)])
 }
