@@ -15,7 +15,7 @@ use crate::floating::{Float, FloatingIp, FloatingRow, LABEL, Obstacle, PER_NODE_
 use crate::row::Holder;
 use crate::{Barred, Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source, Waiting};
 
-/// R29.3
+/// Rejects a command that is malformed, whatever the ledger holds: R29.3.
 fn check_float(float: &Float) -> Result<(), Rejection> {
     check_pod(&float.pod)?;
     check_request_limits(&float.pools, &float.addresses)?;
@@ -75,7 +75,7 @@ impl Ledger {
         }
     }
 
-    /// R29.3 to R29.6
+    /// Gives a Pod floating IPs unless it has them, and records where it runs: R29.3 to R29.6.
     pub(super) fn float_pod(
         &mut self,
         source: &Source,
@@ -104,7 +104,7 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// R29.5
+    /// Allocates floating IPs directly to a Pod without an ordinal: R29.5.
     fn allocate_floating_ips(&mut self, source: &Source, float: &Float) -> Result<(), Rejection> {
         let pools = self.resolve_pools(PoolKind::ExternalIpPool, &float.pools)?;
         if let Some(barred) = self.find_closed_pool(&pools) {
@@ -152,7 +152,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// R29.6
+    /// Records a Pod's Node, sandbox and Pod IPs, if any of them has changed: R29.6.
     fn record_floating_pod(&mut self, float: &Float, node: &Name) {
         let PodOwner {
             namespace,

@@ -20,7 +20,7 @@ use crate::{Family, Name};
 /// The longest name of an owner, in bytes.
 const MAX_OWNER: usize = 512;
 
-/// R9.5
+/// Rejects a name that is empty or too long, and a Pod without a UID: R9.5.
 pub(super) fn check_owner(owner: &Owner) -> Result<(), Rejection> {
     match owner {
         Owner::Named { name, .. } if name.is_empty() || name.len() > MAX_OWNER => {
@@ -220,7 +220,7 @@ impl Ledger {
         }
     }
 
-    /// R9.6
+    /// The pools with these names. Fails at the first unknown one: R9.6.
     pub(super) fn resolve_pools(
         &self,
         kind: PoolKind,
@@ -360,7 +360,7 @@ impl Ledger {
         }
     }
 
-    /// R9.3
+    /// Reports the free space of the last pool that was tried: R9.3.
     fn exhausted_rejection(&self, pools: &[PoolId]) -> Rejection {
         match self.free_space_by_pool(pools, 1).pop() {
             Some(room) => Rejection::PoolExhausted {

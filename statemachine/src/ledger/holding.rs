@@ -16,7 +16,7 @@ use crate::stamp::Stamp;
 use crate::{Name, Range};
 
 impl Ledger {
-    /// R3.19
+    /// Whether a grant of the address belongs to the pool, and not to its retired row: R3.19.
     pub(super) fn is_in_effective_ranges(&self, pool: &PoolId, address: IpAddr) -> bool {
         self.spaces().is_in_effective_ranges(pool, address)
     }
@@ -250,7 +250,7 @@ impl Ledger {
         }
     }
 
-    /// R27.16
+    /// Stores a cool-down, with its reason if it has an end and the cluster version allows: R27.16.
     pub(super) fn put_cooling(&mut self, address: IpAddr, row: CoolingRow, reason: SetAsideReason) {
         if self.remembers_owners() && row.until.is_some() {
             self.put(address, reason);

@@ -32,7 +32,7 @@ impl Ledger {
             .collect()
     }
 
-    /// R26.3
+    /// Attaches a Pod to the addresses of its IPAMClaim, and allocates nothing: R26.3.
     pub(super) fn attach_claim(&mut self, command: &AttachClaim) -> Result<Outcome, Rejection> {
         self.record_attachment(&command.attach, |ledger| {
             ledger.find_claimed_addresses(command)

@@ -146,7 +146,7 @@ impl Ledger {
             .filter(|row| row.until.is_none() && !self.may_be_in_use(address))
     }
 
-    /// R19.8
+    /// Forgets the lost Pods of an address, which have all terminated by now: R19.8.
     pub(super) fn expire_lost_pods(&mut self, address: IpAddr) {
         self.now.cause = Cause::Deadline;
         self.remove::<LostRow>(&address);

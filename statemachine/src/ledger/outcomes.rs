@@ -72,7 +72,7 @@ impl Ledger {
             .extend(held.map(|(address, by, why)| Note::Withheld { address, by, why }));
     }
 
-    /// R15.14
+    /// Lists in the outcome what the command has allocated to its own object: R15.14.
     fn fill_granted(&self, action: &Action, since: usize, outcome: &mut Outcome) {
         let granted_to = |holder: &Holder| match (action, holder) {
             (Action::Reserve(reserve), Holder::Ordinal { id, ordinal, .. })

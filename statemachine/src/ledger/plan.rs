@@ -280,7 +280,8 @@ impl Ledger {
         (range.contains(block.last) && pools.contains(pool)).then(|| (pool.clone(), block))
     }
 
-    /// R5.10
+    /// Whether an address is usable in a listed pool, and is the ordinal's fixed one if it needs
+    /// that: R5.10.
     fn is_valid_for_ordinal(&self, part: &FamilyPlan<'_>, ordinal: u32, address: IpAddr) -> bool {
         let stays = self.pool_of(address).is_some_and(|pool| {
             part.pools.contains(&pool) && self.is_in_effective_ranges(&pool, address)
@@ -415,7 +416,7 @@ impl Ledger {
             .collect())
     }
 
-    /// R5.20, R20.9
+    /// Gives each ordinal its fixed address, or returns why one must wait: R5.20, R20.9.
     fn plan_fixed_allocations(
         &self,
         id: &StatefulSetId,
@@ -522,7 +523,7 @@ impl Ledger {
         Some(given)
     }
 
-    /// R5.21
+    /// Whether a reservation's block may be extended to this address: R5.21.
     pub(super) fn can_grow_into(
         &self,
         id: &StatefulSetId,

@@ -21,7 +21,7 @@ use crate::{Range, Revision, pool_spec};
 pub(super) type ReadyPools = Vec<(Revision, PoolId, Vec<Range>)>;
 
 impl Ledger {
-    /// R2.16, R3.1 to R3.9, R3.32
+    /// Creates or updates a pool: R2.16, R3.1 to R3.9, R3.32.
     pub(super) fn put_pool(
         &mut self,
         source: &Source,
@@ -323,7 +323,7 @@ impl Ledger {
         self.put(pool.clone(), PoolUse { stamp });
     }
 
-    /// R3.25 to R3.29, R3.31
+    /// Deletes a pool, or retires it while any of its addresses is held: R3.25 to R3.29, R3.31.
     pub(super) fn delete_pool(
         &mut self,
         source: &Source,

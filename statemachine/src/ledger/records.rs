@@ -65,7 +65,7 @@ impl Ledger {
         self.pool_with(item.address).unwrap_or(&item.pool)
     }
 
-    /// R27.18
+    /// Whether a recorded address is another owner's, so that the record must be skipped: R27.18.
     fn is_promised_to_other(&self, item: &SetAside, pool: &PoolId) -> bool {
         let SetAside { address, owner, .. } = item;
         let tables = self.tables();

@@ -9,7 +9,8 @@ use crate::outcome::{Need, Outcome, Rejection};
 use crate::waiting::Waiting;
 
 impl Ledger {
-    /// R6.22, R6.23, R6.25, R6.26
+    /// Releases ordinals that are neither desired nor bound, whatever their policy: R6.22, R6.23,
+    /// R6.25, R6.26.
     pub(super) fn release_retained(
         &mut self,
         release: &ReleaseRetained,

@@ -33,7 +33,7 @@ impl Ledger {
         self.allocation_order(pool) == AllocationOrder::ReuseLast
     }
 
-    /// R28.2
+    /// Sets the allocation order of the pools that have none of their own: R28.2.
     pub(super) fn put_allocation_order(&mut self, order: AllocationOrder) -> Outcome {
         if order != self.tables().default_order() {
             self.emit(Event::Settings);
@@ -77,7 +77,7 @@ impl Ledger {
         }
     }
 
-    /// R28.4, R28.6
+    /// Remembers the last owner of a free address, within its Namespace's limit: R28.4, R28.6.
     pub(super) fn remember_address(&mut self, address: IpAddr, owner: Holder, was_confirmed: bool) {
         if !self.remembers_owners() {
             return;

@@ -58,7 +58,7 @@ impl Ledger {
         }
     }
 
-    /// R25.22
+    /// Rejects an address that another Pod's sandbox uses, or a sandbox on another Node: R25.22.
     pub(super) fn check_not_reported_by_other(
         &self,
         attach: &Attach,

@@ -19,7 +19,7 @@ use crate::{Family, Name};
 /// The highest `start + replicas`.
 const MAX_ORDINAL: u64 = 1 << 31;
 
-/// R5.5
+/// Rejects a spec whose lists are too long: R5.5.
 fn check_lengths(spec: &ReserveSpec) -> Result<(), Rejection> {
     for (field, length, most, what) in [
         (
@@ -52,7 +52,7 @@ fn check_lengths(spec: &ReserveSpec) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// R5.5, R17.8
+/// Rejects a spec that exceeds a limit, or that the mode does not support: R5.5, R17.8.
 fn check_spec(mode: Mode, spec: &ReserveSpec) -> Result<(), Rejection> {
     if u64::from(spec.start) + u64::from(spec.replicas) > MAX_ORDINAL {
         return Err(malformed(
@@ -112,7 +112,8 @@ fn check_spec(mode: Mode, spec: &ReserveSpec) -> Result<(), Rejection> {
 }
 
 impl Ledger {
-    /// R5.7 to R5.9, R1.15, R6.15, R6.17, R6.18, R18.24
+    /// Records a reservation's spec, and reconciles its ordinals if the spec or the UID is new:
+    /// R5.7 to R5.9, R1.15, R6.15, R6.17, R6.18, R18.24.
     pub(super) fn reserve(
         &mut self,
         source: &Source,
@@ -193,7 +194,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// R6.13
+    /// Removes a reservation's spec, and starts a reconcile that only releases: R6.13.
     pub(super) fn release_reservation(
         &mut self,
         source: &Source,

@@ -10,7 +10,7 @@ use crate::row::{GrantRow, Holder, IdentityRow, PodRef};
 use crate::set_aside::{AttachRetained, PodIdentity, RetainPod, SetAside};
 use crate::{Event, Outcome, Rejection, Source};
 
-/// R27.10
+/// Rejects an identity without a retention, or whose name has an invalid length: R27.10.
 pub(super) fn check_identity(identity: &PodIdentity) -> Result<(), Rejection> {
     if identity.retention == 0 {
         return Err(malformed("holdfast.dev/when-deleted", "0", "at least 1 ms"));
@@ -19,7 +19,7 @@ pub(super) fn check_identity(identity: &PodIdentity) -> Result<(), Rejection> {
 }
 
 impl Ledger {
-    /// R27.12
+    /// Attaches a Pod whose returning addresses are found by its identity, not by its name: R27.12.
     pub(super) fn attach_retained(
         &mut self,
         source: &Source,
@@ -39,7 +39,7 @@ impl Ledger {
         })
     }
 
-    /// R27.11
+    /// Sets or clears the identity of all direct grants of a Pod: R27.11.
     pub(super) fn retain_pod(&mut self, command: &RetainPod) -> Result<Outcome, Rejection> {
         let RetainPod { pod, identity } = command;
         identity.iter().try_for_each(check_identity)?;

@@ -301,7 +301,7 @@ impl Ledger {
         self.choose_returning_address(claimant, &needed.pools, candidates)
     }
 
-    /// R27.1, R27.2
+    /// Chooses which of its previous addresses an owner gets back from these pools: R27.1, R27.2.
     fn choose_returning_address<'a>(
         &self,
         claimant: Claimant<'_>,

@@ -137,7 +137,7 @@ impl Ledger {
         }
     }
 
-    /// R8.2, R8.3, R8.4
+    /// Whether a waiter was only deferred, or all that it waits for holds now: R8.2, R8.3, R8.4.
     fn can_proceed(&self, waiter: &Waiter) -> bool {
         self.is_only_deferred(waiter)
             || self
