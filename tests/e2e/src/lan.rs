@@ -132,7 +132,9 @@ pub fn main(suites: Vec<Suite>) -> ExitCode {
     });
     let (serial, parallel): (Vec<&Suite>, Vec<&Suite>) =
         selected.partition(|suite| suite.runs_alone);
-    let concurrency = arguments.test_threads.unwrap_or(parallel.len()).max(1);
+    // Each suite has a cluster of its own, and more of those than cores would time out.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let concurrency = arguments.test_threads.unwrap_or(cores).max(1);
 
     let failures = run_suites(&parallel, concurrency) + run_suites(&serial, 1);
     if failures == 0 {
