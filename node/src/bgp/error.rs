@@ -20,7 +20,7 @@ pub enum Error {
     Md5(nix::Error),
     /// TCP MD5 drops a segment with a wrong or missing signature in silence, so the causes look
     /// alike.
-    #[error("TCP connection timed out: the router is unreachable, or its TCP MD5 password differs")]
+    #[error("TCP connection timed out: the router is unreachable, or has another TCP MD5 password")]
     NoAnswer,
     #[error(transparent)]
     Io(#[from] io::Error),

@@ -269,7 +269,7 @@ fn authenticated_condition(
         PolicyCondition::passing(
             kind,
             ConditionReason::PASSWORDS_SET,
-            format!("Secret {name} has a password for every peer"),
+            format!("Secret {name} has every peer's password"),
         )
     } else {
         let keys = join_truncated(&missing, ", ");
