@@ -76,12 +76,14 @@ impl FloatingMap {
         self.targets.get(&address)
     }
 
-    /// The update for an agent whose map has this digest.
+    /// The update for an agent whose map has this digest: the changes, or the whole map if that is
+    /// shorter.
     pub fn build_update(&self, node: &Name, known: u64) -> v1::FloatingUpdate {
         let first = self
             .changes
             .iter()
-            .rposition(|change| change.digest_before == known);
+            .rposition(|change| change.digest_before == known)
+            .filter(|first| self.changes.len() - first <= self.targets.len());
         let mut update = v1::FloatingUpdate {
             is_whole: first.is_none(),
             digest: self.digest,
@@ -153,6 +155,7 @@ fn an_agent_gets_only_the_moved_pod_and_nothing_from_a_new_leader() {
     map.replace(targets.clone());
     let local = ["a", "b", "c"].map(|node| map.build_update(&node.into(), known).local.len());
     assert_eq!(local, [0, 0, 1]);
+    assert!(map.build_update(&"c".into(), 0).is_whole);
 
     let mut next = FloatingMap::default();
     next.replace(targets);
