@@ -23,8 +23,8 @@ pub struct Settings<'a> {
     /// Reads a setting below `/proc/sys/net`.
     pub sysctl: &'a dyn Fn(&str) -> Option<u32>,
 
-    /// The gateways of pools that do not answer probes.
-    pub silent_gateways: &'a [String],
+    /// The gateways of pools that do not answer probes, each with its link.
+    pub silent_gateways: &'a [(IpAddr, u32)],
     pub advertising: AdvertisingStatus,
     /// `None` if the agent only hosts IPs, and Cilium forwards.
     pub forwarding: Option<Forwarding<'a>>,
@@ -411,11 +411,10 @@ impl Plan<'_> {
         if !self.network.has_carrier(link) {
             return Err(NodeFault::NoCarrier { link: name });
         }
-        if let Some(gateway) = pool.gateway.filter(|gateway| {
-            settings
-                .silent_gateways
-                .contains(&gateway.addr().to_string())
-        }) {
+        if let Some(gateway) = pool
+            .gateway
+            .filter(|gateway| settings.silent_gateways.contains(&(gateway.addr(), link)))
+        {
             return Err(NodeFault::GatewayUnreachable {
                 gateway: gateway.addr(),
                 link: name,

@@ -30,6 +30,7 @@ const ROUTES_MAX: usize = 8;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Target {
     gateway: IpAddr,
+    link: u32,
     interface: String,
     /// The Node's address there. Without one, only the gateway's answer shows that the interface is
     /// on its network.
@@ -87,8 +88,8 @@ impl Gateway {
 pub struct Findings {
     /// As in `NodeHealth.gateway_faults`.
     pub faults: BTreeMap<String, String>,
-    /// The gateways on whose network the Node may not be at all.
-    pub unconfirmed: Vec<String>,
+    /// The gateways on whose network the Node may not be at all, each with the link that it tried.
+    pub unconfirmed: Vec<(IpAddr, u32)>,
 }
 
 #[derive(Default)]
@@ -200,11 +201,12 @@ impl Gateways {
         }
     }
 
-    /// Only a reply to this Node shows that the gateway hears it. But a solicitation without a
-    /// source can only be answered by multicast.
-    pub fn handle_claim(&mut self, address: IpAddr, is_reply: bool) {
+    /// Only a reply to this Node shows that the gateway hears it, and only for the link on which it
+    /// arrives. But a solicitation without a source can only be answered by multicast.
+    pub fn handle_claim(&mut self, address: IpAddr, link: u32, is_reply: bool) {
         for (target, gateway) in &mut self.probed {
             if target.gateway == address
+                && target.link == link
                 && (is_reply || (address.is_ipv6() && target.source.is_none()))
             {
                 gateway.record_answer();
@@ -236,7 +238,7 @@ impl Gateways {
                 .filter_map(|(pool, way)| Some((pool.clone(), self.describe_fault(way)?)))
                 .collect(),
             unconfirmed: unconfirmed
-                .map(|(target, _)| target.gateway.to_string())
+                .map(|(target, _)| (target.gateway, target.link))
                 .collect(),
         }
     }
@@ -300,6 +302,7 @@ fn find_way_out(plan: &Plan, pool: &Pool, had_default: &BTreeSet<Family>) -> Opt
             .find(|own| own.link == link && is_near(&own.network));
         Some(Target {
             gateway,
+            link,
             interface: network.links.get(&link)?.name.clone(),
             source: source.map(|own| own.network.addr()),
         })

@@ -1,13 +1,13 @@
 //! Listens for ARP and NDP packets in which a host on the LAN claims an address.
 
-use std::io;
+use std::io::{self, IoSliceMut};
 use std::net::IpAddr;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::thread;
 
 use holdfast_announce::frame::{advertiser, arp_sender};
-use rustix::net::{
-    AddressFamily, RecvFlags, SocketFlags, SocketType, eth, ipproto, recv, socket_with,
-};
+use nix::sys::socket::{ControlMessageOwned, LinkAddr, MsgFlags, recvmsg, setsockopt, sockopt};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, eth, ipproto, socket_with};
 
 use super::ip::Mac;
 
@@ -20,6 +20,8 @@ pub struct AddressClaim {
     pub address: IpAddr,
     pub mac: Mac,
     pub addressee: Addressee,
+    /// The index of the link on which it arrived.
+    pub link: u32,
 }
 
 #[derive(Clone, Copy)]
@@ -31,7 +33,13 @@ pub enum Addressee {
     ThisNode,
 }
 
-fn parse_arp(packet: &[u8]) -> Option<AddressClaim> {
+fn receive_arp(socket: &OwnedFd, buffer: &mut [u8]) -> Option<AddressClaim> {
+    let mut slices = [IoSliceMut::new(buffer)];
+    let received =
+        recvmsg::<LinkAddr>(socket.as_raw_fd(), &mut slices, None, MsgFlags::empty()).ok()?;
+    let link = received.address?.ifindex().try_into().ok()?;
+
+    let packet = received.iovs().next()?;
     let (address, mac) = arp_sender(packet)?;
     let addressee = if packet.get(6..8)? == ARP_REPLY {
         Addressee::Host(packet.get(18..24)?.try_into().ok()?)
@@ -42,10 +50,26 @@ fn parse_arp(packet: &[u8]) -> Option<AddressClaim> {
         address,
         mac,
         addressee,
+        link,
     })
 }
 
-fn parse_advertisement(message: &[u8]) -> Option<AddressClaim> {
+fn receive_advertisement(socket: &OwnedFd, buffer: &mut [u8]) -> Option<AddressClaim> {
+    let mut control = nix::cmsg_space!(nix::libc::in6_pktinfo);
+    let mut slices = [IoSliceMut::new(buffer)];
+    let received = recvmsg::<()>(
+        socket.as_raw_fd(),
+        &mut slices,
+        Some(&mut control),
+        MsgFlags::empty(),
+    )
+    .ok()?;
+    let link = received.cmsgs().ok()?.find_map(|control| match control {
+        ControlMessageOwned::Ipv6PacketInfo(info) => Some(info.ipi6_ifindex),
+        _ => None,
+    })?;
+
+    let message = received.iovs().next()?;
     let (address, mac) = advertiser(message)?;
     let addressee = if message.get(4)? & SOLICITED_FLAG == 0 {
         Addressee::Everyone
@@ -56,6 +80,7 @@ fn parse_advertisement(message: &[u8]) -> Option<AddressClaim> {
         address,
         mac,
         addressee,
+        link,
     })
 }
 
@@ -64,18 +89,18 @@ fn parse_advertisement(message: &[u8]) -> Option<AddressClaim> {
 pub fn listen(
     on_claim: &(impl Fn(AddressClaim) -> bool + Clone + Send + 'static),
 ) -> io::Result<()> {
-    for (family, kind, protocol, read) in [
+    for (family, kind, protocol, receive) in [
         (
             AddressFamily::PACKET,
             SocketType::DGRAM,
             eth::ARP,
-            parse_arp as fn(&[u8]) -> _,
+            receive_arp as fn(&OwnedFd, &mut [u8]) -> _,
         ),
         (
             AddressFamily::INET6,
             SocketType::RAW,
             ipproto::ICMPV6,
-            parse_advertisement,
+            receive_advertisement,
         ),
     ] {
         let socket = match socket_with(family, kind, SocketFlags::CLOEXEC, Some(protocol)) {
@@ -87,15 +112,17 @@ pub fn listen(
                 )));
             }
         };
+        if family == AddressFamily::INET6 {
+            setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
+        }
+
         let on_claim = on_claim.clone();
         thread::Builder::new()
             .name("neighbours".to_owned())
             .spawn(move || {
                 let mut packet = [0; 256];
                 loop {
-                    let claim = recv(&socket, &mut packet, RecvFlags::empty())
-                        .ok()
-                        .and_then(|(n, _)| read(&packet[..n]));
+                    let claim = receive(&socket, &mut packet);
                     if claim.is_some_and(|claim| !on_claim(claim)) {
                         return;
                     }

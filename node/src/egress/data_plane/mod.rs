@@ -262,6 +262,7 @@ impl DataPlane {
             address,
             mac,
             addressee,
+            link,
         } = claim;
         let is_own = |mac| {
             self.network
@@ -274,7 +275,7 @@ impl DataPlane {
             Addressee::Host(mac) => is_own(mac),
             Addressee::ThisNode => true,
         };
-        self.gateways.handle_claim(address, is_reply);
+        self.gateways.handle_claim(address, link, is_reply);
 
         let Some(claim) = self.claims.all.get_mut(&address).filter(|_| !is_own(mac)) else {
             return false;

@@ -2,7 +2,7 @@
 
 use netlink_packet_route::link::LinkFlags;
 
-use super::fixture::{Node, cidr, ip};
+use super::fixture::{Node, UPLINK, cidr, ip};
 use crate::egress::advertiser::AdvertisingStatus;
 use crate::egress::checks::{Forwarding, Settings};
 use crate::egress::desired_state::Pool;
@@ -100,7 +100,7 @@ fn a_pool_is_unserved_if_its_traffic_would_not_pass() {
                 has_strict_firewalld: setting.0 == "firewalld",
                 tunnel_error: None,
             }),
-            silent_gateways: &["198.51.100.1".to_owned()],
+            silent_gateways: &[(ip("198.51.100.1"), UPLINK), (ip("203.0.113.1"), 7)],
             advertising: AdvertisingStatus::default(),
             vlan_errors: &[].into(),
         };

@@ -1,0 +1,28 @@
+//! Tests of what proves a pool's gateway.
+
+use super::fixture::{Node, UPLINK, cidr, ip};
+use crate::egress::desired_state::Pool;
+use crate::egress::gateways::Gateways;
+
+#[test]
+fn a_reply_proves_a_gateway_only_for_its_own_link() {
+    const OTHER_VLAN: u32 = 7;
+    for (address, subnet) in [("10.88.200.1", "10.88.0.9/16"), ("fd88::e:1", "fd88::9/64")] {
+        let mut node = Node::routed();
+        node.link(OTHER_VLAN, "eth0.31", "vlan", &[]);
+        node.desired.named_pools.push(Pool {
+            name: "p".to_owned(),
+            addresses: vec![ip(address)],
+            gateway: Some(cidr(subnet)),
+            vlan: None,
+        });
+        let mut gateways = Gateways::default();
+        gateways.choose_targets("here", &node.plan());
+
+        let verdicts = [OTHER_VLAN, UPLINK].map(|link| {
+            gateways.handle_claim(cidr(subnet).addr(), link, true);
+            gateways.list_findings().faults.remove("p")
+        });
+        assert_eq!(verdicts, [None, Some(String::new())], "{subnet}");
+    }
+}
