@@ -129,7 +129,7 @@ impl Coordinator {
         for hosted in report
             .carried
             .iter()
-            .filter(|hosted| hosted.kept_shared_block != 0)
+            .filter(|hosted| hosted.kept_shared_block / 2 == SHARED_BLOCK)
         {
             let Ok(address) = hosted.address.parse() else {
                 continue;
@@ -137,6 +137,14 @@ impl Coordinator {
             let Some(block) = find_used_block(hosted) else {
                 continue;
             };
+
+            // No other Node has had an IP that is still in this one's lease. So this report
+            // outranks the routes that a new leader has adopted, which may be stale.
+            if hosted.is_leased {
+                let ports = SharedPorts::from_route(block, node.clone(), true);
+                self.shared_ports.insert(address, ports);
+                continue;
+            }
 
             // A stalled data plane repeats its last status, even after another Node has got the IP.
             let is_new = agent.carried.get(&address).and_then(find_used_block) != Some(block);
