@@ -54,6 +54,15 @@ fn random_histories_keep_floating_ips_with_their_pods() {
     run_histories(Workload::WithFloatingIps);
 }
 
+/// In 62 a host loses its IP unreported. In 369 stale routes reach a new leader first.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn rare_histories_keep_replies_with_their_pods() {
+    for seed in [62, 369] {
+        run_history(seed, Workload::WithFloatingIps);
+    }
+}
+
 fn run_histories(workload: Workload) {
     let first = read_variable("HOLDFAST_SEED", 1);
     let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", choose_size(6, 48)));

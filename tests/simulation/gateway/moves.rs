@@ -257,3 +257,56 @@ fn a_stalled_former_host_does_not_mislead_a_new_leader_about_the_ports() {
 
     assert_eq!(world.checker.ports[&egress_ip(0)].shared_block(), block);
 }
+
+#[test]
+fn the_report_of_a_host_outranks_stale_routes_at_a_new_leader() {
+    const STALE: usize = 1;
+    const DEAD: usize = 3;
+    let (mut world, block) = start_with_connections(4);
+    world.add_fault(STALE, NodeFault::StalledDataPlane, 12_000);
+    world.cut_power(DEAD, 60_000);
+    world.pin_ip(0, NEXT);
+    world.expect_within(6_000, "the failover", |it| it.is_passing(NEXT));
+    world.run_for(1_000);
+
+    // The leader hears the stale routes first, and still waits for an agent when the host fails.
+    world.add_fault(NEXT, NodeFault::CutToLeader, 1_000);
+    world.add_fault(2, NodeFault::CutToLeader, 9_000);
+    world.change_leader();
+    world.run_for(2_500);
+    world.cut_power(NEXT, 60_000);
+    world.run_for(30_000);
+
+    assert!(world.hosts_all_ips());
+    assert_eq!(world.checker.ports[&egress_ip(0)].shared_block(), block);
+}
+
+/// Pins a limit that docs/reference/egress-gateway.md states, and that the checker allows.
+#[test]
+fn one_failover_reuses_ports_only_if_no_leader_has_heard_of_their_host() {
+    for is_heard in [true, false] {
+        let (mut world, _) = start_with_connections(3);
+        if !is_heard {
+            world.machines[NEXT].tamper = Some(|report| {
+                report
+                    .carried
+                    .iter_mut()
+                    .for_each(|carried| carried.realised = false);
+            });
+        }
+        world.cut_power(HOLDER, 60_000);
+        world.pin_ip(0, NEXT);
+        world.expect_within(6_000, "the failover", |it| it.is_passing(NEXT));
+        world.run_for(300);
+
+        world.cut_power(NEXT, 60_000);
+        world.expect_within(20_000, "the next failover", |it| it.is_passing(1));
+        world.run_for(1_000);
+
+        let usage = &world.checker.ports[&egress_ip(0)];
+        assert_eq!(
+            (usage.exempted.is_empty(), usage.exempted_reuses == 0),
+            (is_heard, is_heard)
+        );
+    }
+}

@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
 use holdfast_egress::Hello;
 use holdfast_egress::engine::StreamOutput;
+use holdfast_statemachine::Name;
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -60,6 +62,8 @@ pub struct Network {
     pub datagrams: Vec<Datagram>,
     /// The term of the leader that the quorum follows, or will elect.
     pub term: u64,
+    /// The hosted IPs, each with its Node, of which the leader has heard since the last check.
+    pub reported_ips: Vec<(IpAddr, Name)>,
     pub heartbeats: usize,
     pub routes_sent: usize,
     digest: DefaultHasher,
@@ -76,6 +80,7 @@ impl Network {
             streams: BTreeMap::new(),
             datagrams: Vec::new(),
             term: 1,
+            reported_ips: Vec::new(),
             heartbeats: 0,
             routes_sent: 0,
             digest: DefaultHasher::new(),

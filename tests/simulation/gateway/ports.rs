@@ -18,10 +18,12 @@ pub struct PortUsage {
     /// The Node that last passed the IP, and its shared ports.
     host: String,
     block: u32,
+    /// Whether a host has switched to `block`, and no leader has heard of that.
+    is_switch_unreported: bool,
     opened: u32,
     /// The connections that a host has lacked.
     pub broken: usize,
-    /// The ports of the connections that `uses_both_sets` has exempted from the check.
+    /// The ports of the connections that fall under a limit in the manual, and are not checked.
     pub exempted: Vec<SocketAddr>,
     /// How often another Pod has got one of those ports.
     pub exempted_reuses: usize,
@@ -57,6 +59,15 @@ impl PortUsage {
             it.is_broken = true;
             self.broken += 1;
         }
+        // To the leader, such a host looks like one that failed before it had the IP. It then
+        // gives the same set to the next one, which the manual lists as a limit.
+        if self.is_switch_unreported && self.broken > broken_before && block == self.block {
+            let lost = self
+                .connections
+                .extract_if(.., |it| it.is_broken && it.failovers == 0);
+            self.exempted
+                .extend(lost.map(|connection| connection.source));
+        }
         if self.broken > broken_before || block != self.block {
             self.connections
                 .iter_mut()
@@ -68,8 +79,14 @@ impl PortUsage {
         }
 
         self.host = machine.name.to_string();
+        self.is_switch_unreported |= block != self.block;
         self.block = block;
         (0..CONNECTIONS_PER_HOST).find_map(|_| self.open_connection(machine, ip))
+    }
+
+    /// Call when the leader hears that a Node hosts the IP.
+    pub fn record_report(&mut self, node: &str) {
+        self.is_switch_unreported &= self.host != node;
     }
 
     fn open_connection(&mut self, machine: &Machine, ip: IpAddr) -> Option<String> {

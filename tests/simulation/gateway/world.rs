@@ -96,6 +96,12 @@ impl World {
             .iter_mut()
             .for_each(|it| it.advance_time(term, &mut self.network));
         for round in 0..1_000 {
+            for (ip, node) in self.network.reported_ips.drain(..) {
+                self.checker
+                    .ports
+                    .entry(ip)
+                    .and_modify(|usage| usage.record_report(&node));
+            }
             if let Some(violation) = self.checker.find_violation(&self.machines) {
                 self.fail(&violation);
             }
