@@ -224,6 +224,12 @@ fn vlans_and_bonds_carry_traffic_and_are_fenced(guest: &mut Guest) {
     guest.lab.replicas.holdfast("drain node7");
     expect_fence(guest, 6);
     guest.lab.replicas.holdfast("undrain node7");
+    // Without an agent, node6 cannot follow the move.
+    guest
+        .lab
+        .objects
+        .expect_denied("v30", &["Pods on Node node6 have no way out"]);
+    guest.lab.objects.delete(Kind::Pod, "pod6a");
     expect_traffic(guest, 7);
     for connection in &connections {
         connection.download(20_000);
