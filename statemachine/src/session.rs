@@ -106,7 +106,7 @@ pub enum Liveness {
 }
 
 impl Liveness {
-    /// R22.8, R22.9
+    /// Derives a Node's state from its readiness, its agent's session, or both: R22.8, R22.9.
     pub(crate) fn node_life(self, ready: bool, session: Option<&SessionState>) -> Life {
         let is_ready_enough = ready || self == Liveness::Session;
         match (self, session) {

@@ -97,7 +97,8 @@ impl Ledger {
         }
     }
 
-    /// R17.9, R17.10
+    /// Rejects the commands that conflict with Antrea's own allocation and
+    /// placement: R17.9, R17.10.
     fn check_allowed_in_antrea_mode(&self, action: &Action) -> Result<(), Rejection> {
         let placed = "antrea-agent assigns egress IPs to Nodes itself, by consistent hashing";
         let (what, why) = match action {
@@ -144,7 +145,7 @@ impl Ledger {
         })
     }
 
-    /// R16.1 to R16.5, R16.8
+    /// Applies one step of an adoption: R16.1 to R16.5, R16.8.
     pub(super) fn adopt(&mut self, source: &Source, adopt: &Adopt) -> Result<Outcome, Rejection> {
         match adopt {
             Adopt::Begin { mode } => self.begin_adoption(*mode),
@@ -155,7 +156,7 @@ impl Ledger {
         }
     }
 
-    /// R16.1, R16.2, R17.1, R17.2
+    /// Records the cluster's mode, which can never change afterwards: R16.1, R16.2, R17.1, R17.2.
     fn begin_adoption(&mut self, mode: Mode) -> Result<Outcome, Rejection> {
         if let Some(AdoptionRow { mode: recorded, .. }) = self.tables().adoption() {
             let recorded = *recorded;
@@ -205,7 +206,7 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// R16.41
+    /// Restarts the adoption, because another Raft cluster has been in charge: R16.41.
     fn reopen_adoption(&mut self) -> Outcome {
         if self
             .tables()
@@ -230,7 +231,7 @@ impl Ledger {
         Outcome::default()
     }
 
-    /// R16.3, R16.4
+    /// Completes the adoption, so that its waiters can proceed: R16.3, R16.4.
     fn end_adoption(&mut self) -> Outcome {
         let Some(mut row) = self
             .tables()
@@ -249,7 +250,7 @@ impl Ledger {
         Outcome::default()
     }
 
-    /// R16.9, R16.10
+    /// Validates the whole batch, then adopts each item independently, in order: R16.9, R16.10.
     fn adopt_items(&mut self, source: &Source, items: &[AdoptItem]) -> Result<Outcome, Rejection> {
         if items.len() > Adopt::ITEMS_MAX {
             return Err(malformed(
@@ -318,7 +319,7 @@ impl Ledger {
         Ok(outcome)
     }
 
-    /// R16.38 to R16.40
+    /// Takes addresses from their holders, and records each as a conflict: R16.38 to R16.40.
     fn revoke_addresses(&mut self, used: &[(IpAddr, Holder)]) -> Result<Outcome, Rejection> {
         if used.len() > Adopt::ITEMS_MAX {
             return Err(malformed(
@@ -360,7 +361,7 @@ impl Ledger {
         Ok(outcome)
     }
 
-    /// R16.39
+    /// An Egress is deleted, so that it can be adopted again. Others lose only the address: R16.39.
     fn revoke_from_holder(&mut self, address: IpAddr, from: &Holder) {
         match from {
             Holder::Egress { name } => self.remove_egress(name),
@@ -413,7 +414,8 @@ impl Ledger {
         }
     }
 
-    /// R16.15 to R16.18, R16.32, R16.34
+    /// Adopts an address for a named owner or Pod, or returns the
+    /// conflict: R16.15 to R16.18, R16.32, R16.34.
     fn adopt_for_owner(
         &mut self,
         source: &Source,
@@ -479,7 +481,8 @@ impl Ledger {
         (!grants::is_same_owner(&grant.holder, owner)).then_some((address, grant.holder))
     }
 
-    /// R16.19 to R16.25, R16.32, R16.33
+    /// Adopts an address for a StatefulSet's ordinal, or returns the
+    /// conflict: R16.19 to R16.25, R16.32, R16.33.
     fn adopt_for_ordinal(&mut self, source: &Source, claim: &Claim<'_>) -> Option<Conflict> {
         let Claim {
             pool,

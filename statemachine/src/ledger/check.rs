@@ -200,7 +200,8 @@ impl Ledger {
         })
     }
 
-    /// R21.3, R21.5, R21.24
+    /// An agent's Node must be in service or, from cluster version 3,
+    /// deleted: R21.3, R21.5, R21.24.
     fn check_agent(&self, node: &Name) -> Option<Violation> {
         let row = self.tables().agents().get(node)?;
         let in_service = match self.tables().nodes().get(node) {
@@ -214,7 +215,8 @@ impl Ledger {
         })
     }
 
-    /// R21.1, R21.12, R21.20
+    /// An attachment has at most one address of a family, and shares none
+    /// illegally: R21.1, R21.12, R21.20.
     fn check_attachment(&self, id: &AttachmentId) -> Option<Violation> {
         let row = self.tables().attachments().get(id)?;
         let families: Vec<Family> = row

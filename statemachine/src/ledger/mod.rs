@@ -126,7 +126,7 @@ struct EntryContext {
     placements: Revision,
     rules: Rules,
     cause: Cause,
-    /// R18.2
+    /// The cost of this entry's work so far, mostly one unit for each change: R18.2.
     budget_used: u64,
 }
 
@@ -304,7 +304,7 @@ impl Ledger {
         self.has_unfinished_work = !self.has_budget() || self.scheduler().is_behind();
     }
 
-    /// R1.8, R1.9, R18.8
+    /// Processes expired deadlines in time order, while budget remains: R1.8, R1.9, R18.8.
     fn process_due_deadlines(&mut self) {
         while self.has_budget() {
             let first = self
@@ -343,7 +343,7 @@ impl Ledger {
         self.entry_budget().saturating_sub(self.now.budget_used)
     }
 
-    /// R18.1
+    /// The budget that bounds the work of one entry: R18.1.
     fn entry_budget(&self) -> u64 {
         u64::from(self.tables().settings().entry_changes)
     }
@@ -551,7 +551,7 @@ fn needs_placement_pass(action: &Action) -> bool {
     )
 }
 
-/// R15.4
+/// Identifies the command, its object and its source in the changes that it causes: R15.4.
 fn command_cause(command: &Command) -> Cause {
     let Command { action, source, .. } = command;
     Cause::Command {

@@ -12,7 +12,8 @@ use crate::set_aside::{ADDRESSES_MAX, SetAside, SetAsideReason};
 use crate::{Event, Outcome, PoolId, Rejection};
 
 impl Ledger {
-    /// R27.6 to R27.8
+    /// Sets addresses aside for their owners, and skips the items that are not
+    /// admitted: R27.6 to R27.8.
     pub(super) fn set_addresses_aside(
         &mut self,
         items: &[SetAside],
@@ -130,7 +131,7 @@ impl Ledger {
         }
     }
 
-    /// R27.9
+    /// Ends cool-downs early. A kept address is skipped, because a Pod may still use it: R27.9.
     pub(super) fn release_set_aside(&mut self, addresses: &[IpAddr]) -> Result<Outcome, Rejection> {
         check_at_most("addresses", addresses.len(), ADDRESSES_MAX, "addresses")?;
 

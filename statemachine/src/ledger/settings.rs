@@ -13,7 +13,7 @@ use crate::settings::{Policy, Settings};
 const MAX_LOST_POD_AGE: Millis = 365 * 24 * 60 * 60 * 1000;
 
 impl Ledger {
-    /// R13.1 to R13.6
+    /// Validates and changes only the settings that the command specifies: R13.1 to R13.6.
     pub(super) fn put_settings(&mut self, put: &PutSettings) -> Result<Outcome, Rejection> {
         let bounded = |field: &str, value: Option<u64>, least: u64, most: u64| match value {
             Some(value) if value < least || value > most => Err(malformed(
@@ -67,7 +67,7 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// R13.8, R13.9
+    /// Raises the cluster version, but never above a nonzero `rules_hold`: R13.8, R13.9.
     pub(super) fn raise_rules(&mut self, raise: &RaiseRules) -> Result<Outcome, Rejection> {
         let from = self.now.rules;
         let to = raise.to;
@@ -102,7 +102,7 @@ impl Ledger {
             return;
         }
         self.emit(Event::Settings);
-        // R11.35
+        // Under consistent hashing the hash ring chooses the Node, so all pins end: R11.35.
         let ends_pins =
             settings.policy == Policy::ConsistentHash && old.policy != Policy::ConsistentHash;
         let pinned = if ends_pins {

@@ -166,7 +166,7 @@ impl Ledger {
         })
     }
 
-    /// R25.16
+    /// Replaces the addresses that an object names, even those outside every pool: R25.16.
     pub(super) fn withhold(&mut self, withhold: &Withhold) -> Result<Outcome, Rejection> {
         let Withhold { user, addresses } = withhold;
         check_at_most(
@@ -256,7 +256,7 @@ impl Ledger {
         self.list_held_withheld(action)
     }
 
-    /// R25.6, R25.7, R28.2
+    /// Declares a pool, and replaces its excluded ranges and its options: R25.6, R25.7, R28.2.
     pub(super) fn put_extended_pool(
         &mut self,
         source: &Source,
@@ -310,7 +310,7 @@ impl Ledger {
         Ok(outcome)
     }
 
-    /// R25.6, R25.7
+    /// Declares a Node, and replaces its own addresses: R25.6, R25.7.
     pub(super) fn put_node_with_addresses(
         &mut self,
         source: &Source,

@@ -8,7 +8,7 @@ use crate::change::Event;
 use crate::outcome::{Outcome, Rejection};
 use crate::witness::{WitnessSet, Witnesses};
 
-/// R23.3
+/// Limits the sets, their members and the IDs, which are all stored in one row: R23.3.
 fn check_bounds(put: &Witnesses) -> Result<(), Rejection> {
     check_at_most("sets", put.sets.len(), Witnesses::SETS_MAX, "sets")?;
     for set in &put.sets {
@@ -38,7 +38,7 @@ impl Ledger {
         self.tables().all_witnesses().get(&())
     }
 
-    /// R23.2
+    /// Replaces all witness sets. An unchanged row emits no event: R23.2.
     pub(super) fn put_witnesses(&mut self, put: &Witnesses) -> Result<Outcome, Rejection> {
         check_bounds(put)?;
         if self.witnesses() != Some(put) {

@@ -36,7 +36,7 @@ impl Ledger {
         self.begin_work(id, true, left)
     }
 
-    /// R18.13
+    /// Starts a reconcile that skips planning, and so allocates nothing: R18.13.
     pub(super) fn reconcile_releases_only(&mut self, id: &StatefulSetId) {
         self.begin_work(id, false, None);
     }
@@ -253,7 +253,7 @@ impl Ledger {
         }
     }
 
-    /// R5.12, R5.25
+    /// Makes the current address a previous one, which the ordinal still holds: R5.12, R5.25.
     pub(super) fn supersede_current_address(
         &mut self,
         id: &StatefulSetId,
@@ -326,7 +326,7 @@ impl Ledger {
         !self.ordinals_from(id, 0, 1).is_empty()
     }
 
-    /// R6.14, R18.25
+    /// Deletes a reservation without a spec once it has no addresses or ordinals: R6.14, R18.25.
     pub(super) fn remove_reservation_if_empty(&mut self, id: &StatefulSetId) {
         let ended = self
             .tables()
@@ -404,7 +404,7 @@ impl Ledger {
         }
     }
 
-    /// R6.10
+    /// Releases an ordinal's current and previous addresses, and deletes its row: R6.10.
     pub(super) fn free_ordinal(&mut self, id: &StatefulSetId, ordinal: u32) {
         let addresses = self
             .holders()
@@ -419,7 +419,7 @@ impl Ledger {
         }
     }
 
-    /// R6.11, R6.12
+    /// Releases an ordinal whose retention has expired, unless it is desired again: R6.11, R6.12.
     pub(super) fn end_retention(&mut self, id: &StatefulSetId, ordinal: u32) {
         self.now.cause = Cause::Deadline;
         let spec = self

@@ -215,7 +215,7 @@ impl Derive for Settings {
         scheduler.set_unready_share(settings.unready_share);
         if scheduler.policy() != settings.policy {
             scheduler.set_policy(settings.policy);
-            // R22.12
+            // The policy decides whether a Node that is away counts as live: R22.12.
             derived.sync_scheduler_nodes(tables);
         }
     }
@@ -851,7 +851,7 @@ impl Derived {
         }
     }
 
-    /// R21.18
+    /// The attachments of a Node without an agent must end, so they are due at time 0: R21.18.
     fn update_attachment_deadline(&mut self, tables: &Tables, node: &Name) {
         let deadline = (0, Deadline::Attachments(node.clone()));
         if !tables.agents().contains_key(node) && tables.attachments_on(node).next().is_some() {
