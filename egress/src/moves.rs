@@ -38,7 +38,7 @@ struct Move {
     /// no later one.
     may_be_assigned: bool,
     /// Why the holder keeps the IP, as last logged.
-    obstacle: String,
+    blocker: String,
     began: Instant,
     hand_over: Option<HandOver>,
 }
@@ -58,7 +58,7 @@ impl Move {
             epoch,
             has_answered: false,
             may_be_assigned: false,
-            obstacle: String::new(),
+            blocker: String::new(),
             began: now,
             hand_over: None,
         }
@@ -145,15 +145,15 @@ impl Moves {
     }
 
     /// Logs why an IP stays on its holder, once for each reason.
-    pub fn record_obstacle(&mut self, address: IpAddr, why: String, now: Instant) {
+    pub fn record_blocker(&mut self, address: IpAddr, why: String, now: Instant) {
         if let Some(planned) = self
             .by_ip
             .get_mut(&address)
-            .filter(|planned| planned.obstacle != why)
+            .filter(|planned| planned.blocker != why)
         {
             let waited_ms = to_millis(now - planned.began);
             info!(%address, node = %planned.from, why, waited_ms, "the egress IP stays until its next Node is ready");
-            planned.obstacle = why;
+            planned.blocker = why;
         }
     }
 

@@ -210,7 +210,7 @@ impl Sessions {
                 .and_then(|all| all.get(&item.address));
 
             if let Some(why) = decisions.delayed.remove(&item.address) {
-                self.moves.record_obstacle(item.address, why, now);
+                self.moves.record_blocker(item.address, why, now);
             } else if matches!(state, AddressState::Hosted(node) if node == next) {
                 self.moves.finish(item.address);
             } else if assignment.is_some() {
@@ -276,7 +276,7 @@ impl Sessions {
                 .holders_of(item.address)
                 .iter()
                 .find(|holder| *holder != node);
-            if let Some(why) = self.find_obstacle(node, other_holder, survey) {
+            if let Some(why) = self.find_assignment_blocker(node, other_holder, survey) {
                 debug!(%node, why, "delaying the assignment");
                 return AddressState::Waiting(node.clone(), why);
             }
@@ -319,12 +319,12 @@ impl Sessions {
 
         let has_answered =
             next == holder || (agent.has_stream() && self.moves.has_answer(item.address));
-        self.find_obstacle(next, None, survey)
+        self.find_assignment_blocker(next, None, survey)
             .or_else(|| (!has_answered).then(|| "its agent has not answered".to_owned()))
     }
 
     /// Why a Node may not be assigned an IP that it lacks.
-    fn find_obstacle(
+    fn find_assignment_blocker(
         &self,
         node: &Name,
         other_holder: Option<&Name>,

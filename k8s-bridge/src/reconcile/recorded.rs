@@ -44,7 +44,7 @@ pub fn filter_preferences(ledger: &Ledger, mut preferences: Vec<SetAside>) -> Ve
                 _ => false,
             });
         }
-        !is_slot_taken(ledger, item) && ledger.judge_record(item) != RecordVerdict::Ignored
+        !is_slot_taken(ledger, item) && ledger.classify_record(item) != RecordVerdict::Ignored
     });
 
     if !ledger.remembers_owners() {
@@ -201,7 +201,7 @@ impl Reconciler {
             let mut allowed = entry.to_vec();
             if reason == SetAsideReason::Record {
                 self.ledger.read(|ledger| {
-                    allowed.retain(|item| ledger.judge_record(item) != RecordVerdict::OverLimit);
+                    allowed.retain(|item| ledger.classify_record(item) != RecordVerdict::OverLimit);
                 });
             }
             dropped += entry.len() - allowed.len();

@@ -69,12 +69,12 @@ fn is_owned_only_by_others(managers: &[Manager], path: &[&str]) -> bool {
 /// Puts a refusal into a status: as the condition `Ready` of a pool, `IPAllocated` of an Egress, or
 /// `Accepted` of a StatefulSet's Reservation.
 pub fn refuse(status: &mut Value, kind: Kind, refusal: &Refusal, now: &str) {
-    let shown = match kind {
+    let condition_type = match kind {
         Kind::Egress => ConditionType::IPAllocated,
         Kind::StatefulSet => ConditionType::Accepted,
         _ => ConditionType::Ready,
     };
-    put_condition(status, shown, refusal, now);
+    put_condition(status, condition_type, refusal, now);
 }
 
 /// Sets the condition `SpecWritten` of an Egress. It is present only while the API server rejects
@@ -155,14 +155,14 @@ pub fn warn_of_floating_pods(status: &mut Value, now: &str) {
 /// Makes a condition false, or extends its message if it is there.
 fn add_warning(
     status: &mut Value,
-    shown: ConditionType,
+    condition_type: ConditionType,
     reason: ConditionReason,
     message: String,
     now: &str,
 ) {
     let mut conditions = status["conditions"].as_array_mut().into_iter().flatten();
     if let Some(measured) =
-        conditions.find(|condition| condition["type"] == shown.to_string().as_str())
+        conditions.find(|condition| condition["type"] == condition_type.to_string().as_str())
     {
         measured["message"] = format!(
             "{}; {message}",
@@ -177,18 +177,18 @@ fn add_warning(
         message,
         generation: None,
     };
-    put_condition(status, shown, &refusal, now);
+    put_condition(status, condition_type, &refusal, now);
 }
 
 /// Sets the condition `AppliedToAll` of an Egress that loses Pods to the `older` ones. If `older`
 /// is `None`, the condition is copied from the current status `there`.
 pub fn loses_pods(status: &mut Value, older: Option<&BTreeSet<Name>>, there: &Value, now: &str) {
-    let shown = ConditionType::AppliedToAll;
+    let condition_type = ConditionType::AppliedToAll;
     let message = match older {
         None => {
             let mut conditions = there["conditions"].as_array().into_iter().flatten();
-            let before =
-                conditions.find(|condition| condition["type"] == shown.to_string().as_str());
+            let before = conditions
+                .find(|condition| condition["type"] == condition_type.to_string().as_str());
             before
                 .and_then(|condition| condition["message"].as_str())
                 .map(str::to_owned)
@@ -214,15 +214,15 @@ pub fn loses_pods(status: &mut Value, older: Option<&BTreeSet<Name>>, there: &Va
             message,
             generation: None,
         };
-        put_condition(status, shown, &why, now);
+        put_condition(status, condition_type, &why, now);
     }
 }
 
 /// Sets a condition to `False`, replacing the one of its type.
-fn put_condition(status: &mut Value, shown: ConditionType, refusal: &Refusal, now: &str) {
-    let shown = shown.to_string();
+fn put_condition(status: &mut Value, condition_type: ConditionType, refusal: &Refusal, now: &str) {
+    let condition_type = condition_type.to_string();
     let mut condition = Map::new();
-    condition.insert("type".into(), shown.as_str().into());
+    condition.insert("type".into(), condition_type.as_str().into());
     condition.insert("status".into(), "False".into());
     condition.insert("lastTransitionTime".into(), now.into());
     condition.insert("reason".into(), refusal.reason.to_string().into());
@@ -243,7 +243,7 @@ fn put_condition(status: &mut Value, shown: ConditionType, refusal: &Refusal, no
     };
     match conditions
         .iter_mut()
-        .find(|condition| condition["type"] == *shown)
+        .find(|condition| condition["type"] == *condition_type)
     {
         Some(there) => *there = condition,
         None => conditions.push(condition),

@@ -45,7 +45,7 @@ impl Lan {
     }
 
     /// Asks each host, by its MAC address, whether it has an address. Returns the first error.
-    pub fn ask_hosts(&self, requests: &[(&str, [u8; 6], IpAddr)]) -> io::Result<()> {
+    pub fn send_unicast_probes(&self, requests: &[(&str, [u8; 6], IpAddr)]) -> io::Result<()> {
         if requests.is_empty() {
             return Ok(());
         }

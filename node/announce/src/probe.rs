@@ -107,7 +107,7 @@ fn send_round(
         return Ok(false);
     }
 
-    lan.ask_hosts(&requests)?;
+    lan.send_unicast_probes(&requests)?;
     lan.send(probes).map(|()| true)
 }
 

@@ -306,7 +306,7 @@ impl Claims {
         }
 
         if !(frames.is_empty() && requests.is_empty())
-            && let Err(error) = lan.send(frames).and(lan.ask_hosts(&requests))
+            && let Err(error) = lan.send(frames).and(lan.send_unicast_probes(&requests))
         {
             // A frame that the fence drops also fails like this.
             debug!(%error, "failed to send an ARP or NDP frame");

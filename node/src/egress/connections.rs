@@ -294,7 +294,7 @@ impl ConntrackSweeper {
                     && look_up_connection(&now, connection).is_none_or(Option::is_none)
             };
             is_placeholder(connection)
-                || is_stray_reply(plan, &fenced, connection)
+                || is_reply_tracked_as_new(plan, &fenced, connection)
                 || ((look_up_connection(&changed, connection) == Some(&true) || is_unplanned())
                     && !is_exempt(plan, connection))
         };
@@ -406,7 +406,7 @@ pub fn remove_leftovers(
             }
     };
     let leftovers = Entry::list(netlink, |connection| {
-        is_outdated(connection) || is_stray_reply(plan, &pooled, connection)
+        is_outdated(connection) || is_reply_tracked_as_new(plan, &pooled, connection)
     })?;
 
     if !leftovers.is_empty() {
@@ -448,7 +448,7 @@ fn look_up_connection<'a, T>(
 
 /// Whether conntrack took a server's reply for a new connection, as it does while the Node has no
 /// rules. Such an entry occupies a Pod's port, and NAT would move the Pod into another's block.
-fn is_stray_reply(plan: &Plan, egress_ips: &Networks, connection: &Connection) -> bool {
+fn is_reply_tracked_as_new(plan: &Plan, egress_ips: &Networks, connection: &Connection) -> bool {
     egress_ips.contains(connection.server.ip()) && !plan.internal.contains(connection.client.ip())
 }
 

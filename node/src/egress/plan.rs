@@ -207,14 +207,14 @@ impl<'a> Plan<'a> {
             .chain(NEVER_ROUTED.map(|cidr| cidr.parse().expect("a CIDR")))
             .collect();
         let own = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
-        let shown = network
+        let node_ip_links = network
             .node_addresses()
             .filter(|address| own.contains(&address.network.addr()))
             .map(|address| address.link);
         let uplinks = find_uplinks(
             network,
             &internal,
-            shown.chain(exits.values().map(|exit| exit.link)),
+            node_ip_links.chain(exits.values().map(|exit| exit.link)),
         );
         let is_bridge = |link: &u32| uplinks.contains(link) && network.links[link].kind == "bridge";
         let lans = network

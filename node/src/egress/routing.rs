@@ -299,7 +299,7 @@ pub fn leaves_cluster(route: &Route, internal: &Networks) -> bool {
 pub fn find_uplinks(
     network: &Network,
     internal: &Networks,
-    shown: impl IntoIterator<Item = u32>,
+    known_uplinks: impl IntoIterator<Item = u32>,
 ) -> BTreeSet<u32> {
     let outward = network
         .links
@@ -337,7 +337,7 @@ pub fn find_uplinks(
     let all = numbered
         .chain(routed.map(|route| route.link))
         .chain(network.agent_addresses().map(|address| address.link))
-        .chain(shown);
+        .chain(known_uplinks);
     all.filter(|index| {
         network
             .links

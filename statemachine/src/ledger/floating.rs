@@ -245,7 +245,7 @@ impl Ledger {
                             placed: std::cmp::max_by_key(pod.placed, grant.stamp, |stamp| {
                                 stamp.revision
                             }),
-                            obstacle: self.find_floating_obstacle(&grant.pool, &pod.node),
+                            obstacle: self.find_hosting_blocker(&grant.pool, &pod.node),
                             pool: grant.pool,
                         }),
                 );
@@ -262,7 +262,7 @@ impl Ledger {
         all
     }
 
-    fn find_floating_obstacle(&self, pool: &PoolId, node: &Name) -> Option<Obstacle> {
+    fn find_hosting_blocker(&self, pool: &PoolId, node: &Name) -> Option<Obstacle> {
         let row = self
             .tables()
             .pools()

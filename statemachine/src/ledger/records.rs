@@ -26,7 +26,7 @@ pub enum RecordVerdict {
 
 impl Ledger {
     /// What the ledger would do with an address of a record.
-    pub fn judge_record(&self, item: &SetAside) -> RecordVerdict {
+    pub fn classify_record(&self, item: &SetAside) -> RecordVerdict {
         let index = &self.derived().previous_owners;
         let namespace = namespace_of(&item.owner);
         let pool = self.find_recorded_pool(item);
@@ -101,7 +101,7 @@ impl Ledger {
 
     /// Returns the item to set aside, if the record is followed.
     pub(super) fn admit_record(&mut self, item: &SetAside) -> Option<SetAside> {
-        match self.judge_record(item) {
+        match self.classify_record(item) {
             RecordVerdict::Followed => Some(SetAside {
                 pool: self.find_recorded_pool(item).clone(),
                 ..item.clone()

@@ -179,7 +179,7 @@ impl Session {
 
     pub fn handle_input(&mut self, input: Input, now: Instant) -> Vec<Output> {
         match input {
-            Input::Welcome(welcome, routes) => self.handle_welcome(welcome, routes, now),
+            Input::Welcome(welcome, routes) => self.begin_stream(welcome, routes, now),
             Input::Order(order) => self.handle_order(*order, now),
             Input::StreamEnded => self.stream = None,
             Input::Peer(message) => self.handle_peer_message(&message, now),
@@ -253,7 +253,7 @@ impl Session {
         self.idle_until.is_some() && self.fence.allowed_ips().is_empty()
     }
 
-    fn handle_welcome(&mut self, welcome: v1::Welcome, routes: Vec<v1::PodRoute>, now: Instant) {
+    fn begin_stream(&mut self, welcome: v1::Welcome, routes: Vec<v1::PodRoute>, now: Instant) {
         let lease = Duration::from_millis(welcome.lease_ms);
         let restart = welcome
             .restart_lease_ms

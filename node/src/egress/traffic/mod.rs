@@ -372,10 +372,10 @@ fn find_examples(
     let stalls = trackers
         .iter_mut()
         .filter_map(|(path, tracker)| Some((path, tracker.find_stall(now)?)));
-    let lacking =
+    let without_example =
         stalls.filter(|(_, (_, it))| it.example.is_none() && now < it.last + ATTEMPT_TIMEOUT);
-    let lacking: Vec<_> = lacking.collect();
-    if lacking.is_empty() {
+    let without_example: Vec<_> = without_example.collect();
+    if without_example.is_empty() {
         return Ok(());
     }
 
@@ -390,7 +390,7 @@ fn find_examples(
     let tcp = read_latest(ATTEMPTS_TCP)?;
     let udp = read_latest(ATTEMPTS_UDP)?;
 
-    for (path, (step, misses)) in lacking {
+    for (path, (step, misses)) in without_example {
         let key = (path.address, path.pod_node.as_str());
         let latest = match step {
             Step::Answered => tcp.get(&key),
