@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_api::v1;
+
 use crate::machine::{Machine, Release};
 use crate::ports::PortUsage;
 
@@ -63,9 +65,10 @@ impl Checker {
         Some(format!("a Pod on the healthy Node n{node} has lost {ip}"))
     }
 
-    /// Only the agents' routes tell a new leader which shared ports an IP has used. Call it when a
-    /// leader is elected.
-    pub fn forget_unrouted_ips(&mut self, machines: &[Machine]) {
+    /// Only the agents' routes tell a new leader which shared ports an IP has used.
+    pub fn record_election(&mut self, machines: &[Machine]) {
+        self.ports.values_mut().for_each(PortUsage::record_election);
+
         let routes = || {
             machines
                 .iter()
@@ -74,6 +77,24 @@ impl Checker {
         };
         self.ports
             .retain(|ip, _| routes().any(|it| it.source == ip.to_string()));
+    }
+
+    /// Records what a report tells the leader of the shared ports.
+    pub fn record_report(&mut self, node: &str, report: &v1::NodeReport) {
+        for route in &report.routes {
+            if let Some(usage) = self.find_usage(&route.source) {
+                usage.record_reported_route(route);
+            }
+        }
+        for hosted in report.carried.iter().filter(|carried| carried.realised) {
+            if let Some(usage) = self.find_usage(&hosted.address) {
+                usage.record_reported_host(node);
+            }
+        }
+    }
+
+    fn find_usage(&mut self, ip: &str) -> Option<&mut PortUsage> {
+        self.ports.get_mut(&ip.parse().ok()?)
     }
 
     /// An Egress may use its IP until the next one does, and never again.

@@ -96,17 +96,6 @@ impl Leader {
         }
     }
 
-    fn record_reported_ips(&self, network: &mut Network) {
-        for input in &self.inputs {
-            if let Input::Heartbeat { node, report, .. } = input {
-                let hosted = report.carried.iter().filter(|carried| carried.realised);
-                let ips = hosted
-                    .filter_map(|carried| Some((carried.address.parse().ok()?, node.clone())));
-                network.reported_ips.extend(ips);
-            }
-        }
-    }
-
     /// Sends the outputs for streams, and returns the others. A deposed leader has no newer
     /// `ledger`.
     fn run_coordinator(
@@ -417,7 +406,14 @@ impl Controller {
         else {
             return;
         };
-        leader.record_reported_ips(network);
+        for input in &leader.inputs {
+            if let Input::Heartbeat { node, report, .. } = input {
+                network
+                    .read_reports
+                    .push((node.clone(), (**report).clone()));
+            }
+        }
+
         for output in leader.run_coordinator(Some(&self.ledger), is_leader, machines, network) {
             match output {
                 Output::Propose(rows, action) => {

@@ -54,7 +54,7 @@ fn random_histories_keep_floating_ips_with_their_pods() {
     run_histories(Workload::WithFloatingIps);
 }
 
-/// In 62 a host loses its IP unreported. In 369 stale routes reach a new leader first.
+/// In both, stale routes reach a new leader first. Only in 369 does the host report too.
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn rare_histories_keep_replies_with_their_pods() {

@@ -269,11 +269,14 @@ fn the_report_of_a_host_outranks_stale_routes_at_a_new_leader() {
     world.expect_within(6_000, "the failover", |it| it.is_passing(NEXT));
     world.run_for(1_000);
 
-    // The leader hears the stale routes first, and still waits for an agent when the host fails.
+    // The leader hears the stale routes first, and still waits for an agent when the host leaves.
     world.add_fault(NEXT, NodeFault::CutToLeader, 1_000);
     world.add_fault(2, NodeFault::CutToLeader, 9_000);
+    world.machines[NEXT].hand_over_max = Some(1);
     world.change_leader();
-    world.run_for(2_500);
+    world.run_for(1_800);
+    world.machines[NEXT].terminate_agent(false, &mut world.network);
+    world.run_for(1_400);
     world.cut_power(NEXT, 60_000);
     world.run_for(30_000);
 

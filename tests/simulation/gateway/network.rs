@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
@@ -62,8 +61,8 @@ pub struct Network {
     pub datagrams: Vec<Datagram>,
     /// The term of the leader that the quorum follows, or will elect.
     pub term: u64,
-    /// The hosted IPs, each with its Node, of which the leader has heard since the last check.
-    pub reported_ips: Vec<(IpAddr, Name)>,
+    /// The reports that the leader has read since the last check, each with its Node.
+    pub read_reports: Vec<(Name, v1::NodeReport)>,
     pub heartbeats: usize,
     pub routes_sent: usize,
     digest: DefaultHasher,
@@ -80,7 +79,7 @@ impl Network {
             streams: BTreeMap::new(),
             datagrams: Vec::new(),
             term: 1,
-            reported_ips: Vec::new(),
+            read_reports: Vec::new(),
             heartbeats: 0,
             routes_sent: 0,
             digest: DefaultHasher::new(),

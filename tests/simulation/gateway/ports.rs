@@ -6,6 +6,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use holdfast_api::v1;
+
 use crate::machine::{Machine, Release};
 
 /// How many connections each host of an IP gets.
@@ -18,8 +20,7 @@ pub struct PortUsage {
     /// The Node that last passed the IP, and its shared ports.
     host: String,
     block: u32,
-    /// Whether a host has switched to `block`, and no leader has heard of that.
-    is_switch_unreported: bool,
+    evidence: Evidence,
     opened: u32,
     /// The connections that a host has lacked.
     pub broken: usize,
@@ -27,6 +28,18 @@ pub struct PortUsage {
     pub exempted: Vec<SocketAddr>,
     /// How often another Pod has got one of those ports.
     pub exempted_reuses: usize,
+}
+
+/// What the leader has heard of the set in use.
+#[derive(Default, PartialEq)]
+enum Evidence {
+    /// The host has reported to it.
+    Host,
+    /// Only the agents' routes, and those are current.
+    #[default]
+    Routes,
+    /// A stale route, or nothing of the last switch. The manual lists both as limits.
+    Outdated,
 }
 
 struct Connection {
@@ -59,9 +72,8 @@ impl PortUsage {
             it.is_broken = true;
             self.broken += 1;
         }
-        // To the leader, such a host looks like one that failed before it had the IP. It then
-        // gives the same set to the next one, which the manual lists as a limit.
-        if self.is_switch_unreported && self.broken > broken_before && block == self.block {
+        if self.evidence == Evidence::Outdated && self.broken > broken_before && block == self.block
+        {
             let lost = self
                 .connections
                 .extract_if(.., |it| it.is_broken && it.failovers == 0);
@@ -78,15 +90,37 @@ impl PortUsage {
             return None;
         }
 
+        if block != self.block {
+            self.evidence = Evidence::Outdated;
+        }
         self.host = machine.name.to_string();
-        self.is_switch_unreported |= block != self.block;
         self.block = block;
         (0..CONNECTIONS_PER_HOST).find_map(|_| self.open_connection(machine, ip))
     }
 
-    /// Call when the leader hears that a Node hosts the IP.
-    pub fn record_report(&mut self, node: &str) {
-        self.is_switch_unreported &= self.host != node;
+    pub fn record_election(&mut self) {
+        if self.evidence == Evidence::Host {
+            self.evidence = Evidence::Routes;
+        }
+    }
+
+    pub fn record_reported_host(&mut self, node: &str) {
+        if self.host == node {
+            self.evidence = Evidence::Host;
+        }
+    }
+
+    pub fn record_reported_route(&mut self, route: &v1::PodRoute) {
+        // A route that waits for a Node names the set that this Node is to use.
+        let is_current = if route.realised {
+            route.shared_block == self.block
+        } else {
+            route.shared_block != self.block && route.egress_node != self.host
+        };
+
+        if self.evidence == Evidence::Routes && route.shared_block != 0 && !is_current {
+            self.evidence = Evidence::Outdated;
+        }
     }
 
     fn open_connection(&mut self, machine: &Machine, ip: IpAddr) -> Option<String> {

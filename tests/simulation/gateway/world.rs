@@ -88,7 +88,7 @@ impl World {
             .advance_time(&mut self.api, &mut self.network);
         let term = self.controller.serving_term();
         if term != previous_term {
-            self.checker.forget_unrouted_ips(&self.machines);
+            self.checker.record_election(&self.machines);
         }
 
         self.update_policy();
@@ -96,11 +96,8 @@ impl World {
             .iter_mut()
             .for_each(|it| it.advance_time(term, &mut self.network));
         for round in 0..1_000 {
-            for (ip, node) in self.network.reported_ips.drain(..) {
-                self.checker
-                    .ports
-                    .entry(ip)
-                    .and_modify(|usage| usage.record_report(&node));
+            for (node, report) in self.network.read_reports.drain(..) {
+                self.checker.record_report(&node, &report);
             }
             if let Some(violation) = self.checker.find_violation(&self.machines) {
                 self.fail(&violation);
