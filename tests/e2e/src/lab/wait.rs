@@ -12,23 +12,37 @@ const PAUSE: Duration = Duration::from_millis(40);
 /// Looks until it sees what is wanted, and returns that.
 #[track_caller]
 pub fn until<T: Debug>(what: &str, look: impl FnMut() -> T, is_wanted: impl Fn(&T) -> bool) -> T {
-    poll(PAUSE, what, look, is_wanted)
+    until_within(PATIENCE, what, look, is_wanted)
+}
+
+/// Like [`until`], with another time limit.
+#[track_caller]
+pub fn until_within<T: Debug>(
+    limit: Duration,
+    what: &str,
+    look: impl FnMut() -> T,
+    is_wanted: impl Fn(&T) -> bool,
+) -> T {
+    poll(PAUSE, limit, what, look, is_wanted)
 }
 
 /// Waits for a condition that is cheap to test, and returns as soon as it holds.
 #[track_caller]
 pub fn as_soon_as(what: &str, holds: impl FnMut() -> bool) {
-    poll(Duration::from_millis(3), what, holds, |holds| *holds);
+    poll(Duration::from_millis(3), PATIENCE, what, holds, |holds| {
+        *holds
+    });
 }
 
 #[track_caller]
 fn poll<T: Debug>(
     pause: Duration,
+    limit: Duration,
     what: &str,
     mut look: impl FnMut() -> T,
     is_wanted: impl Fn(&T) -> bool,
 ) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + limit;
     loop {
         let seen = look();
         if is_wanted(&seen) {
@@ -36,7 +50,7 @@ fn poll<T: Debug>(
         }
         assert!(
             Instant::now() < deadline,
-            "not within {PATIENCE:?}: {what}; last seen: {seen:?}"
+            "not within {limit:?}: {what}; last seen: {seen:?}"
         );
         std::thread::sleep(pause);
     }

@@ -186,12 +186,8 @@ fn vlans_and_bonds_carry_traffic_and_are_fenced(guest: &mut Guest) {
     // The agent changes nothing on the administrator's link, but names the setting.
     guest.shell("ip -netns node7 link add bond0.31 link bond0 up type vlan id 31");
     guest.start_agent(7, "accepted");
-    let warnings = until(
-        "node7 warns",
-        || guest.lab.replicas.warnings(7, &["rp_filter"]),
-        |all| !all.is_empty(),
-    );
-    let setting = warnings[0].rsplit(' ').next().expect("it has words");
+    let warning = guest.expect_warning(7, "rp_filter");
+    let setting = warning.rsplit(' ').next().expect("it has words");
     guest.shell(&format!("nsenter --net=/run/netns/node7 sysctl {setting}"));
     assert_eq!(list_vlan_links(guest, 7), "bond0.31@bond0 veth-hf.30@bond0");
 
@@ -242,6 +238,7 @@ fn vlans_and_bonds_carry_traffic_and_are_fenced(guest: &mut Guest) {
         "v31",
         &json!({"spec": {"subnetInfo": {"vlan": 32}}}),
     );
+    guest.expect_warning(7, "allow VLAN 32");
     guest.lab.objects.expect_denied("v31", &["allow VLAN 32"]);
     guest.lab.objects.delete(Kind::Egress, "v31");
     guest.lab.objects.delete(Kind::ExternalIpPool, "v31");
