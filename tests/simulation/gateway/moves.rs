@@ -284,6 +284,26 @@ fn the_report_of_a_host_outranks_stale_routes_at_a_new_leader() {
     assert_eq!(world.checker.ports[&egress_ip(0)].shared_block(), block);
 }
 
+#[test]
+fn a_stalled_former_host_that_gets_the_ip_back_does_not_mislead_a_new_leader() {
+    let (mut world, block) = start_with_connections(3);
+    world.begin_slow_move(60_000);
+    world.expect_within(11_500, "the move", |it| it.is_passing(NEXT));
+    world.run_for(1_000);
+
+    world.cut_power(NEXT, 60_000);
+    world.pin_ip(0, HOLDER);
+    world.run_for(5_000);
+    world.add_fault(HOLDER, NodeFault::CutToLeader, 500);
+    world.change_leader();
+    world.run_for(2_000);
+
+    world.pin_ip(0, 1);
+    world.expect_within(20_000, "the move", |it| it.is_passing(1));
+    world.run_for(1_000);
+    assert_eq!(world.checker.ports[&egress_ip(0)].shared_block(), block);
+}
+
 /// Pins a limit that docs/reference/egress-gateway.md states, and that the checker allows.
 #[test]
 fn one_failover_reuses_ports_only_if_no_leader_has_heard_of_their_host() {

@@ -33,11 +33,11 @@ pub struct PortUsage {
 /// What the leader has heard of the set in use.
 #[derive(Default, PartialEq)]
 enum Evidence {
-    /// The host has reported to it.
-    Host,
-    /// Only the agents' routes, and those are current.
+    /// Nothing since its election.
     #[default]
-    Routes,
+    Missing,
+    /// The host's report, or a first route that is current.
+    Current,
     /// A stale route, or nothing of the last switch. The manual lists both as limits.
     Outdated,
 }
@@ -99,14 +99,14 @@ impl PortUsage {
     }
 
     pub fn record_election(&mut self) {
-        if self.evidence == Evidence::Host {
-            self.evidence = Evidence::Routes;
+        if self.evidence == Evidence::Current {
+            self.evidence = Evidence::Missing;
         }
     }
 
     pub fn record_reported_host(&mut self, node: &str) {
         if self.host == node {
-            self.evidence = Evidence::Host;
+            self.evidence = Evidence::Current;
         }
     }
 
@@ -118,8 +118,12 @@ impl PortUsage {
             route.shared_block != self.block && route.egress_node != self.host
         };
 
-        if self.evidence == Evidence::Routes && route.shared_block != 0 && !is_current {
-            self.evidence = Evidence::Outdated;
+        if self.evidence == Evidence::Missing && route.shared_block != 0 {
+            self.evidence = if is_current {
+                Evidence::Current
+            } else {
+                Evidence::Outdated
+            };
         }
     }
 
