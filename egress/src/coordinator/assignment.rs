@@ -138,21 +138,23 @@ impl Coordinator {
                 continue;
             };
 
-            // No other Node has had an IP that is still in this one's lease. So this report
-            // outranks the routes that a new leader has adopted, which may be stale.
-            if hosted.is_leased {
-                let ports = SharedPorts::from_route(block, node.clone(), true);
-                self.shared_ports.insert(address, ports);
+            // A stalled data plane repeats its last status, even after another Node has got the IP.
+            if agent.carried.get(&address).and_then(find_used_block) == Some(block) {
                 continue;
             }
 
-            // A stalled data plane repeats its last status, even after another Node has got the IP.
-            let is_new = agent.carried.get(&address).and_then(find_used_block) != Some(block);
-            if is_new
-                && agent
-                    .may_hold
-                    .as_ref()
-                    .is_some_and(|held| held.contains(&address))
+            // No Node has had the IP after its current placement. So a report of that outranks the
+            // routes that a new leader has adopted, which may be stale.
+            let is_current = self.placements.list_placed().any(|(item, host)| {
+                item.assignment.epoch == hosted.epoch && item.address == address && host == node
+            });
+            if is_current {
+                let ports = SharedPorts::from_route(block, node.clone(), true);
+                self.shared_ports.insert(address, ports);
+            } else if agent
+                .may_hold
+                .as_ref()
+                .is_some_and(|held| held.contains(&address))
             {
                 self.shared_ports
                     .entry(address)
