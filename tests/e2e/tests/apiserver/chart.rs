@@ -553,7 +553,7 @@ fn the_manifest_of_the_readme_applies() {
     let readme = include_str!("../../../../README.md");
     let manifest = extract_between(readme, "```yaml\n", "```");
 
-    let script = format!("kubectl apply -f - <<< '{manifest}'");
+    let script = format!("kubectl apply -f - <<'EOF'\n{manifest}EOF");
     new_control_plane()
         .shell(Path::new(ROOT), &script)
         .expect(0);
@@ -565,7 +565,8 @@ fn the_manifest_of_the_bridged_example_applies_after_its_pools() {
     let pools = extract_between(page, "[pools](", ")");
     let manifest = extract_between(page, "```yaml\n", "```");
 
-    let script = format!("kubectl apply -f docs/{pools}; kubectl apply -f - <<< '{manifest}'");
+    let script =
+        format!("kubectl apply -f docs/{pools}; kubectl apply -f - <<'EOF'\n{manifest}EOF");
     new_control_plane()
         .shell(Path::new(ROOT), &script)
         .expect(0);
