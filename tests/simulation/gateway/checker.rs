@@ -44,7 +44,7 @@ impl Checker {
                     return Some(format!("{name} gives a Pod another Egress's IP: {route}"));
                 }
                 let violation = self.ports.entry(ip).or_default().use_host(machine, ip);
-                if violation.is_some() && !self.ignores_ports {
+                if violation.is_some() && !self.ignores_ports && has_routed_pods(machines, ip) {
                     return violation;
                 }
             }
@@ -118,4 +118,11 @@ impl Checker {
         }
         None
     }
+}
+
+/// The IP of a Cilium policy has none: Cilium does its SNAT, without our shared ports.
+fn has_routed_pods(machines: &[Machine], ip: IpAddr) -> bool {
+    let source = ip.to_string();
+    let mut routes = machines.iter().flat_map(|machine| &machine.boot.routes);
+    routes.any(|route| route.source == source)
 }

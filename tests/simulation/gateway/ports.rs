@@ -38,7 +38,7 @@ enum Evidence {
     Missing,
     /// The host's report, or a first route that is current.
     Current,
-    /// A stale route, or nothing of the last switch. The manual lists both as limits.
+    /// A stale route, or nothing of the last switch.
     Outdated,
 }
 
@@ -72,7 +72,8 @@ impl PortUsage {
             it.is_broken = true;
             self.broken += 1;
         }
-        if self.evidence == Evidence::Outdated && self.broken > broken_before && block == self.block
+        // Without current evidence the leader may choose the same set, as the manual says.
+        if self.evidence != Evidence::Current && self.broken > broken_before && block == self.block
         {
             let lost = self
                 .connections
