@@ -305,9 +305,40 @@ impl Harness {
         let forbidden = asked
             .iter()
             .filter(|event| decided(event, "forbid") && !allowed.contains(&what(event)));
-        let forbidden: Vec<_> = forbidden.collect();
+        let forbidden: Vec<_> = forbidden
+            .filter(|event| !self.is_allowed_now(event))
+            .collect();
         assert!(forbidden.is_empty(), "{forbidden:#?}");
         self.check().await;
+    }
+
+    /// Whether the roles allow the request of an audit event. A test may end before its retry.
+    fn is_allowed_now(&self, event: &Value) -> bool {
+        let [verb, user, resource, group, subresource, namespace] = [
+            "/verb",
+            "/user/username",
+            "/objectRef/resource",
+            "/objectRef/apiGroup",
+            "/objectRef/subresource",
+            "/objectRef/namespace",
+        ]
+        .map(|path| {
+            event
+                .pointer(path)
+                .and_then(Value::as_str)
+                .unwrap_or_default()
+        });
+
+        let answer = self.control_plane().kubectl(&[
+            "auth",
+            "can-i",
+            verb,
+            &format!("{resource}.{group}"),
+            &format!("--subresource={subresource}"),
+            &format!("--namespace={namespace}"),
+            &format!("--as={user}"),
+        ]);
+        answer.code == 0
     }
 
     /// Checks that every replica's ledger is whole, and that all are the same.
