@@ -19,7 +19,7 @@ type Holders = HashMap<IpAddr, Vec<Name>>;
 /// The Nodes that list each address as their own.
 type Listings<'a> = HashMap<IpAddr, Vec<(&'a Name, &'a Agent)>>;
 
-/// What the ledger and the agents say, before any assignment changes.
+/// The ledger's placements and the agents' reports, before any assignment changes.
 struct Survey<'a> {
     placements: &'a Placements,
     holders: &'a Holders,

@@ -1,5 +1,5 @@
-//! What a record may set aside. A tenant writes it, so it yields to all that others were promised
-//! (R27.18, R27.19, R28.10).
+//! Decides which IPs a record may set aside. A tenant writes it, so every other claim on an IP
+//! takes precedence (R27.18, R27.19, R28.10).
 
 use std::net::IpAddr;
 
@@ -10,7 +10,7 @@ use crate::row::{CoolingRow, DisplacedRow, Holder};
 use crate::set_aside::SetAside;
 use crate::{Name, PoolId};
 
-/// What a `SetAsideFor` with the reason `Record` does with one item.
+/// The outcome for one item of a `SetAsideFor` with the reason `Record`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RecordVerdict {
@@ -25,7 +25,7 @@ pub enum RecordVerdict {
 }
 
 impl Ledger {
-    /// What the ledger would do with an address of a record.
+    /// Returns the outcome for an address of a record, without changing the ledger.
     pub fn classify_record(&self, item: &SetAside) -> RecordVerdict {
         let index = &self.derived().previous_owners;
         let namespace = namespace_of(&item.owner);

@@ -96,7 +96,7 @@ pub struct DataPlane {
     last_flush: Option<Instant>,
 
     network: Network,
-    /// Since when a bridge has had no known uplink.
+    /// The time since which a bridge has had no known uplink.
     resolving_since: Option<Instant>,
     claims: Claims,
     gateways: Gateways,

@@ -71,7 +71,7 @@ impl Derive for Settings {
         scheduler.set_unready_share(settings.unready_share);
         if scheduler.policy() != settings.policy {
             scheduler.set_policy(settings.policy);
-            // The policy decides whether a Node that is away counts as live: R22.12.
+            // The policy decides which Nodes count as live: R22.12.
             derived.sync_scheduler_nodes(tables);
         }
     }
