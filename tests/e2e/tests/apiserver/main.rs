@@ -48,6 +48,7 @@ mod shown_reservations;
 mod status_rate;
 mod templates;
 mod tenants;
+mod throttling;
 mod unobserved_pods;
 mod warnings;
 mod writers;

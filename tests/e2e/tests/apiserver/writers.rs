@@ -1,15 +1,8 @@
 //! Other writers of the same objects. The Kubernetes bridge repairs its own fields, and makes no
 //! redundant writes.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
-use axum::http::request::Parts;
-use axum::http::{Method, StatusCode};
-use axum::response::IntoResponse;
-use futures::FutureExt;
 use holdfast_e2e::fake_kubelet::{Addresses, Kubelet};
 use holdfast_e2e::harness::{
     Fixture, Harness, Kind, PATIENCE, PAUSE, Recorder, Rows, cidr, egress, external_pool, node,
@@ -609,89 +602,6 @@ async fn a_status_has_the_index_the_generation_and_the_time_of_each_transition()
     assert!(
         was.1 == "True" && is.1 == "False" && is.2 > was.2,
         "{was:?} {is:?}"
-    );
-    recorder.never_fell();
-    harness.end().await;
-}
-
-/// Routes the bridge through a proxy that refuses every third write for now. Returns the number of
-/// writes.
-async fn busy(fixture: &Fixture) -> Arc<AtomicUsize> {
-    let writes = Arc::new(AtomicUsize::new(0));
-    let counted = writes.clone();
-    let intercept = move |asked: &Parts| {
-        let again = asked.method != Method::GET && counted.fetch_add(1, Ordering::Relaxed) % 3 == 2;
-        let later = json!({
-            "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 429, "reason": "TooManyRequests",
-            "message": "come again", "details": {"retryAfterSeconds": 1},
-        });
-        let head = [(RETRY_AFTER, "1"), (CONTENT_TYPE, "application/json")];
-        let answer =
-            again.then(|| (StatusCode::TOO_MANY_REQUESTS, head, later.to_string()).into_response());
-        std::future::ready(answer).boxed()
-    };
-    fixture.route_through(intercept).await;
-    writes
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_is_written_though_every_third_write_is_refused_at_first() {
-    let fixture = Fixture::empty().await;
-    let writes = busy(&fixture).await;
-    let harness = fixture.start_group(&[]);
-    let _kubelet = Kubelet::of_harnesses(harness.api.client.clone(), Addresses::Reserved);
-    let space = harness.namespace("busy").await;
-    let api = &harness.api;
-    let mut recorder = Recorder::start(api).await;
-    api.create(
-        Kind::IpPool,
-        &pool("busy", &[cidr("10.64.0.0/24")], "10.64.0.1", 16),
-    )
-    .await;
-    api.create(
-        Kind::ExternalIpPool,
-        &external_pool("busy", &[cidr("192.0.2.0/24")]),
-    )
-    .await;
-    for number in 0..10 {
-        api.create(Kind::Node, &node(&format!("node{number}")))
-            .await;
-        api.create(
-            Kind::StatefulSet,
-            &set(&space, &format!("set{number}"), 3, "busy"),
-        )
-        .await;
-        api.create(
-            Kind::Egress,
-            &egress(
-                &format!("egress{number}"),
-                &json!({"externalIPPool": "busy"}),
-            ),
-        )
-        .await;
-    }
-    harness.used("busy", 30, 254).await;
-    for number in 0..10 {
-        harness
-            .event(Kind::StatefulSet, &format!("set{number}"), "Reserved")
-            .await;
-    }
-    let world = harness.quiescent().await;
-    assert!(
-        world
-            .egresses
-            .values()
-            .all(|it| it["spec"]["egressIP"].is_string())
-    );
-    let tried = writes.load(Ordering::Relaxed);
-    // The report has the reason that the API server gave.
-    let bridge = harness
-        .bridge("nothing to write", |bridge| bridge["unwritten"] == 0)
-        .await;
-    let why = bridge["lastError"]["why"].as_str().unwrap_or_default();
-    assert!(
-        tried > 30 && why.contains("429") && why.contains("come again"),
-        "{tried} writes, {bridge:#}"
     );
     recorder.never_fell();
     harness.end().await;
