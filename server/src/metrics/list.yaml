@@ -530,7 +530,7 @@
     - name: bridge_events_total
       help: Kubernetes Events emitted
     - name: bridge_events_dropped_total
-      help: Kubernetes Events dropped by the rate limit
+      help: Kubernetes Events dropped by the rate limit or because they could not be created
       panel: Dropped Events
   alerts:
     - name: HoldfastBridgeNotWorking
