@@ -20,7 +20,7 @@ type Holders = HashMap<IpAddr, Vec<Name>>;
 type Listings<'a> = HashMap<IpAddr, Vec<(&'a Name, &'a Agent)>>;
 
 /// The ledger's placements and the agents' reports, before any assignment changes.
-struct Survey<'a> {
+struct Inputs<'a> {
     placements: &'a Placements,
     holders: &'a Holders,
     listings: Listings<'a>,
@@ -28,7 +28,7 @@ struct Survey<'a> {
     unreported: Option<&'a Name>,
 }
 
-impl Survey<'_> {
+impl Inputs<'_> {
     fn holders_of(&self, address: IpAddr) -> &[Name] {
         self.holders.get(&address).map_or(&[], Vec::as_slice)
     }
@@ -83,7 +83,7 @@ impl Sessions {
         let holders = self.list_holders();
         self.begin_moves(placements, &holders, now);
 
-        let survey = Survey {
+        let inputs = Inputs {
             placements,
             holders: &holders,
             listings: self.list_own_addresses(placements),
@@ -97,7 +97,7 @@ impl Sessions {
         let states: Vec<_> = placements
             .addresses
             .iter()
-            .map(|item| self.assign_ip(item, &survey, &mut decisions))
+            .map(|item| self.assign_ip(item, &inputs, &mut decisions))
             .collect();
 
         self.advance_moves(placements, &states, &mut decisions, now);
@@ -219,11 +219,11 @@ impl Sessions {
         }
     }
 
-    fn assign_ip(&self, item: &Item, survey: &Survey, decisions: &mut Decisions) -> AddressState {
+    fn assign_ip(&self, item: &Item, inputs: &Inputs, decisions: &mut Decisions) -> AddressState {
         let _span =
             debug_span!("placement", egress = %item.egress, address = %item.address).entered();
 
-        if let Some(node) = self.keep_inherited_ip(item, survey, decisions) {
+        if let Some(node) = self.keep_inherited_ip(item, inputs, decisions) {
             debug!(%node, "leaving the IP on its host during the recovery");
             return self.describe_hosting(
                 item.address,
@@ -234,8 +234,8 @@ impl Sessions {
 
         // Continuing an assignment is always safe, and stopping it helps only if nothing else
         // delays the move.
-        if let Some((holder, previous)) = self.find_previous_placement(item, survey)
-            && let Some(why) = self.find_reason_to_stay(item, holder, survey)
+        if let Some((holder, previous)) = self.find_previous_placement(item, inputs)
+            && let Some(why) = self.find_reason_to_stay(item, holder, inputs)
         {
             debug!(node = %holder, why, "leaving the IP on its previous Node");
             decisions.assign(holder, item, previous.epoch);
@@ -247,7 +247,7 @@ impl Sessions {
             );
         }
 
-        let (node, agent) = match self.find_host(item, survey.placements, &survey.listings) {
+        let (node, agent) = match self.find_host(item, inputs.placements, &inputs.listings) {
             Ok(host) => host,
             Err(state) => {
                 debug!(?state, "no agent can host the IP");
@@ -272,11 +272,11 @@ impl Sessions {
 
         // Only a new assignment can give an IP a second host, so only that has to wait.
         if !agent.was_assigned(item.address, item.assignment.epoch) {
-            let other_holder = survey
+            let other_holder = inputs
                 .holders_of(item.address)
                 .iter()
                 .find(|holder| *holder != node);
-            if let Some(why) = self.find_assignment_blocker(node, other_holder, survey) {
+            if let Some(why) = self.find_assignment_blocker(node, other_holder, inputs) {
                 debug!(%node, why, "delaying the assignment");
                 return AddressState::Waiting(node.clone(), why);
             }
@@ -296,9 +296,9 @@ impl Sessions {
     fn find_previous_placement<'a>(
         &'a self,
         item: &Item,
-        survey: &'a Survey,
+        inputs: &'a Inputs,
     ) -> Option<(&'a Name, &'a v1::Assignment)> {
-        let [holder] = survey.holders_of(item.address) else {
+        let [holder] = inputs.holders_of(item.address) else {
             return None;
         };
         let agent = Some(&self.agents[holder]).filter(|agent| agent.may_host_ips())?;
@@ -312,14 +312,14 @@ impl Sessions {
     }
 
     /// Why the next Node could not take the IP if its holder released it now.
-    fn find_reason_to_stay(&self, item: &Item, holder: &Name, survey: &Survey) -> Option<String> {
-        let Ok((next, agent)) = self.find_host(item, survey.placements, &survey.listings) else {
+    fn find_reason_to_stay(&self, item: &Item, holder: &Name, inputs: &Inputs) -> Option<String> {
+        let Ok((next, agent)) = self.find_host(item, inputs.placements, &inputs.listings) else {
             return Some("no agent there can host it".to_owned());
         };
 
         let has_answered =
             next == holder || (agent.has_stream() && self.moves.has_answer(item.address));
-        self.find_assignment_blocker(next, None, survey)
+        self.find_assignment_blocker(next, None, inputs)
             .or_else(|| (!has_answered).then(|| "its agent has not answered".to_owned()))
     }
 
@@ -328,7 +328,7 @@ impl Sessions {
         &self,
         node: &Name,
         other_holder: Option<&Name>,
-        survey: &Survey,
+        inputs: &Inputs,
     ) -> Option<String> {
         // A later leader must wait for this Node, and this one must notice its loss within a lease.
         let agent = &self.agents[node];
@@ -340,7 +340,7 @@ impl Sessions {
         }
 
         // Two Nodes must never answer for one IP, and a Node that has not reported may have any.
-        if let Some(other) = other_holder.or(survey.unreported) {
+        if let Some(other) = other_holder.or(inputs.unreported) {
             return Some(
                 self.explain_silence(other)
                     .unwrap_or_else(|| format!("Node {other} may still host it")),
@@ -393,14 +393,14 @@ impl Sessions {
     fn keep_inherited_ip<'a>(
         &self,
         item: &Item,
-        survey: &'a Survey,
+        inputs: &'a Inputs,
         decisions: &mut Decisions,
     ) -> Option<&'a Name> {
         let pool = item
             .pool
             .as_ref()
             .filter(|_| self.is_recovering && !matches!(item.place, Place::Refused(_)))?;
-        let holders = survey.holders_of(item.address);
+        let holders = inputs.holders_of(item.address);
 
         // Once this leader has assigned the IP, claims from before the outage no longer count.
         let has_placement = |agent: &Agent| {
@@ -414,7 +414,7 @@ impl Sessions {
         let mut host = None;
         for node in holders {
             let agent = &self.agents[node];
-            let may_keep = agent.may_host_ips() && survey.placements.pool_selects_node(pool, node);
+            let may_keep = agent.may_host_ips() && inputs.placements.pool_selects_node(pool, node);
             let Some(&epoch) = agent.inherited.get(&item.address).filter(|_| may_keep) else {
                 continue;
             };
