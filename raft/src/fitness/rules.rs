@@ -253,15 +253,10 @@ impl Fitness {
     }
 
     fn plan_handover(&self, problem: Problem, leader: &LeaderInputs) -> Option<Handover> {
-        let followers = leader.followers.iter();
-        let better: Vec<&Follower> = followers
-            .filter(|follower| self.can_relieve(&follower.vitals, &self.vitals, problem))
-            .collect();
-
         // A fault between two replicas may be at either end. It is the leader's if a quorum of
         // others has it with the leader.
         let is_between_replicas = matches!(problem, Problem::Uncommitted(_) | Problem::Uncallable);
-        if is_between_replicas && better.len() < leader.quorum {
+        if is_between_replicas && self.count_affected_followers(problem, leader) < leader.quorum {
             return None;
         }
 
@@ -284,8 +279,10 @@ impl Fitness {
             Problem::Stuck(_) | Problem::Uncommitted(_) | Problem::Slow(_) => 1,
             Problem::Uncallable | Problem::NoApiServer(_) | Problem::NoAgents => 6,
         };
-        let successor = better
+        let successor = leader
+            .followers
             .iter()
+            .filter(|follower| self.can_relieve(&follower.vitals, &self.vitals, problem))
             .filter(|follower| follower.is_caught_up)
             .min_by_key(|follower| !self.is_peer_fit(&follower.vitals))?;
         Some(Handover {
@@ -293,6 +290,23 @@ impl Fitness {
             successor: successor.node,
             after: Duration::from_millis(units * self.unit_ms),
         })
+    }
+
+    /// Counts the followers that have this problem with the leader, and do not cause it.
+    fn count_affected_followers(&self, problem: Problem, leader: &LeaderInputs) -> usize {
+        // Entries do not wait for an idle disk, however slow it was before. A slow disk that has
+        // work cannot stay below this limit for as long as a handover waits.
+        let idle_limit = SLOW_AFTER * self.unit_ms / SPEED_FACTOR;
+        let is_affected = |vitals: &Vitals| match problem {
+            Problem::Uncommitted(_) if vitals.oldest_operation_ms <= idle_limit => true,
+            _ => self.can_relieve(vitals, &self.vitals, problem),
+        };
+
+        leader
+            .followers
+            .iter()
+            .filter(|follower| is_affected(&follower.vitals))
+            .count()
     }
 
     /// Whether `candidate` clearly lacks this problem of `unfit`, and has no worse one instead.

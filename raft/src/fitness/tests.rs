@@ -121,6 +121,25 @@ fn one_follower_cannot_blame_the_leader_for_their_link() {
 }
 
 #[test]
+fn a_recovered_follower_neither_blocks_a_handover_nor_becomes_the_successor() {
+    let waiting = Inputs {
+        leader: Some(LeaderInputs {
+            uncommitted: SECOND * 6,
+            ..LeaderInputs::default()
+        }),
+        ..replica(0, 0, 0, 0)
+    };
+    let fit = assess(&replica(0, 0, 0, 0)).vitals;
+    let recovered = assess(&replica(0, 20, 0, 0)).vitals;
+    let busy = assess(&replica(1, 20, 0, 0)).vitals;
+
+    assert_eq!(find_successor(&waiting, &[recovered, fit]), Some(1));
+    assert_eq!(find_successor(&waiting, &[busy, fit]), None);
+    // It still counts as slow, so it would hand leadership back.
+    assert_eq!(find_successor(&waiting, &[recovered; 2]), None);
+}
+
+#[test]
 fn only_one_disk_access_of_a_minute_is_a_hang() {
     let describe = |operation, seconds| {
         let running = vec![
