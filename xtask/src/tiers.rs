@@ -32,7 +32,7 @@ pub const CLUSTER_PREREQUISITES: &[Prerequisite] = &[
 /// Test targets with the same prerequisites.
 pub struct Tier {
     pub name: &'static str,
-    /// The arguments by which `cargo test` selects its tests.
+    /// The arguments by which `cargo test` selects and builds its tests.
     pub selection: &'static str,
     /// The files and folders that no other tier uses.
     pub sources: &'static [&'static str],
@@ -204,7 +204,8 @@ pub const UPGRADE_FROM_LAST: Tier = Tier {
 
 pub const SIMULATION: Tier = Tier {
     name: "simulation",
-    selection: "--test simulation --test gateway --test ledger --features scenarios",
+    selection: "--test simulation --test gateway --test ledger \
+                --features scenarios --profile simulation",
     sources: &["tests/simulation", "statemachine/tests"],
     prerequisites: &[],
     tools: &[],
