@@ -456,14 +456,21 @@ fn closed_addresses_go_to_their_former_holders(
             continue;
         };
         let is_own = match (&row.former, holder) {
-            (Holder::Ordinal { id, ordinal, .. }, Holder::Ordinal { id: of, ordinal: n, .. }) => {
-                id == of && ordinal == n
+            (
+                Holder::Ordinal { id, ordinal, .. },
+                Holder::Ordinal {
+                    id: of, ordinal: n, ..
+                },
+            ) => id == of && ordinal == n,
+            (Holder::Ordinal { id, ordinal, .. }, Holder::Pod { pod, .. }) => {
+                id.namespace == pod.namespace && id.pod_name(*ordinal) == pod.name
             }
-            (Holder::Ordinal { id, ordinal, .. }, Holder::Pod { pod, .. }) => id.namespace == pod.namespace && id.pod_name(*ordinal) == pod.name,
-(Holder::Pod { pod: former, .. }, Holder::Pod { pod, .. }) if former.name != pod.name => entry.commands.iter().any(|it| {
-matches!(&it.action, Action::AttachRetained(it) if it.attach.pod.uid == pod.uid && it.identity.name == former.name)
-}),
-(former, holder) => crate::model::same_owner(former, holder),
+            (Holder::Pod { pod: former, .. }, Holder::Pod { pod, .. })
+                if former.name != pod.name =>
+            {
+                former.namespace == pod.namespace && claims_identity(entry, &pod.uid, &former.name)
+            }
+            (former, holder) => crate::model::same_owner(former, holder),
         };
         prop_assert!(
             !row.is_closed() || is_own,
@@ -472,6 +479,20 @@ matches!(&it.action, Action::AttachRetained(it) if it.attach.pod.uid == pod.uid 
         );
     }
     Ok(())
+}
+
+/// Whether a Pod asks for the retained addresses of this identity, attached or floating.
+fn claims_identity(entry: &Entry, pod_uid: &str, name: &str) -> bool {
+    entry.commands.iter().any(|command| {
+        let (uid, identity) = match &command.action {
+            Action::AttachRetained(retained) => {
+                (&retained.attach.pod.uid, Some(&retained.identity))
+            }
+            Action::Float(float) => (&float.pod.uid, float.identity.as_ref()),
+            _ => return false,
+        };
+        uid == pod_uid && identity.is_some_and(|identity| identity.name == name)
+    })
 }
 
 /// An address is on one interface of one Pod on one Node: R21.1. Only two Pods of a VM, on two
