@@ -48,6 +48,8 @@ pub struct Sessions {
     /// the backup is confirmed or has ended. Until then the ledger's placements may be on Nodes
     /// that cannot take them.
     is_recovering: bool,
+    /// Whether such a recovery has ended in this term.
+    has_recovered: bool,
 }
 
 /// The state of an egress IP.
@@ -124,6 +126,7 @@ impl Sessions {
                 Ord::max,
             ),
             is_recovering: witnesses.has_unconfirmed_set(),
+            has_recovered: false,
             agents,
             witnesses,
             watchlist,
@@ -268,6 +271,11 @@ impl Sessions {
                 .agents
                 .values()
                 .any(|agent| agent.is_unconfirmed() && is_active(agent))
+    }
+
+    /// Whether this leader has seen all leases from before a restore or a reinstall end.
+    pub fn has_recovered(&self) -> bool {
+        self.has_recovered
     }
 
     /// Whether this leader knows what each Node may hold, or has waited long enough for that.

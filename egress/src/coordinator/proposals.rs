@@ -39,8 +39,10 @@ impl Coordinator {
                 .is_none_or(|agent| !agent.accepts_new_ips())
                 && !is_elsewhere()
         };
+        // After a reinstall, the agents were running already, and the recovery has waited for them.
         let is_early = || {
             now - self.started_at < FIRST_SESSIONS_TIMEOUT
+                && !self.sessions.has_recovered()
                 && self.placements.list_egress_ips().any(waits)
         };
         if self.liveness == Liveness::Kubelet && is_early() {

@@ -117,6 +117,7 @@ impl Sessions {
             && !self.witnesses.has_unconfirmed_set()
             && !self.agents.values().any(Agent::is_unconfirmed);
         self.is_recovering &= !has_recovered;
+        self.has_recovered |= has_recovered;
 
         has_confirmed_sets || has_recovered
     }

@@ -63,6 +63,16 @@ fn rare_histories_keep_replies_with_their_pods() {
     }
 }
 
+/// In both, the import places an IP on a Node without an agent, and an old agent releases it at
+/// once.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn a_reinstall_does_not_wait_for_agents_that_have_left() {
+    for seed in [109_858_793, 109_859_379] {
+        run_history(seed, Workload::WithFloatingIps);
+    }
+}
+
 fn run_histories(workload: Workload) {
     let first = read_variable("HOLDFAST_SEED", 1);
     let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", choose_size(6, 48)));
