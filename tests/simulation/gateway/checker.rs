@@ -79,13 +79,17 @@ impl Checker {
             .retain(|ip, _| routes().any(|it| it.source == ip.to_string()));
     }
 
-    /// Records what a report tells the leader of the shared ports.
-    pub fn record_report(&mut self, node: &str, report: &v1::NodeReport) {
+    /// Records what a report's routes tell the leader of the shared ports.
+    pub fn record_reported_routes(&mut self, report: &v1::NodeReport) {
         for route in &report.routes {
             if let Some(usage) = self.find_usage(&route.source) {
                 usage.record_reported_route(route);
             }
         }
+    }
+
+    /// Records that the leader knows the shared ports of the IPs that a Node reports to host.
+    pub fn record_reported_ips(&mut self, node: &str, report: &v1::NodeReport) {
         for hosted in report.carried.iter().filter(|carried| carried.realised) {
             if let Some(usage) = self.find_usage(&hosted.address) {
                 usage.record_reported_host(node);

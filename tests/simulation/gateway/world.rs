@@ -96,9 +96,8 @@ impl World {
             .iter_mut()
             .for_each(|it| it.advance_time(term, &mut self.network));
         for round in 0..1_000 {
-            for (node, report) in self.network.read_reports.drain(..) {
-                self.checker.record_report(&node, &report);
-            }
+            self.record_reports();
+            self.record_policy_ip_hosts();
             if let Some(violation) = self.checker.find_violation(&self.machines) {
                 self.fail(&violation);
             }
@@ -141,13 +140,37 @@ impl World {
         }
     }
 
-    /// A Cilium policy may name a Node only after that Node has had the IP.
-    fn update_policy(&mut self) {
+    /// Shows the checker the reports that the leader has read.
+    fn record_reports(&mut self) {
+        for (node, report) in self.network.read_reports.drain(..) {
+            self.checker.record_reported_routes(&report);
+
+            // A delayed report from a Node that is lost comes after the choice of its successor.
+            let has_session = self
+                .controller
+                .ledger
+                .sessions()
+                .any(|(name, _)| *name == node);
+            let has_lease = self
+                .machines
+                .iter()
+                .any(|machine| machine.name == node && machine.boot.kernel.lease_left().is_some());
+            if has_session || has_lease {
+                self.checker.record_reported_ips(&node, &report);
+            }
+        }
+    }
+
+    fn record_policy_ip_hosts(&mut self) {
         let hosts = self
             .machines
             .iter()
             .filter(|it| it.passing_ips().contains(&egress_ip(IPS - 1)));
         self.policy_ip_hosts.extend(hosts.map(|it| it.name.clone()));
+    }
+
+    /// A Cilium policy may name a Node only after that Node has had the IP.
+    fn update_policy(&mut self) {
         let can_write = self.controller.serving_term().is_some()
             && ![ControllerFault::ApiDown, ControllerFault::ImportDelayed]
                 .into_iter()
