@@ -67,6 +67,13 @@ impl SharedPorts {
         }
     }
 
+    /// Records that a Node has begun to host the IP with the half that was chosen for it.
+    pub fn confirm_choice(&mut self, node: &Name) {
+        if self.host.is_none() {
+            self.choose_block(node, None, None, true);
+        }
+    }
+
     /// Chooses the half for the IP's assigned Node. The choice is final only once that Node hosts
     /// the IP. `kept` is the half that the Node reports to have kept, or `None` if it has not
     /// reported the IP.

@@ -126,11 +126,7 @@ impl Coordinator {
         let find_used_block =
             |hosted: &v1::CarriedAddress| hosted.realised.then_some(hosted.kept_shared_block);
 
-        for hosted in report
-            .carried
-            .iter()
-            .filter(|hosted| hosted.kept_shared_block / 2 == SHARED_BLOCK)
-        {
+        for hosted in &report.carried {
             let Ok(address) = hosted.address.parse() else {
                 continue;
             };
@@ -143,6 +139,17 @@ impl Coordinator {
                 continue;
             }
 
+            let may_hold = agent.may_hold.iter().any(|held| held.contains(&address));
+            let known = self.shared_ports.get_mut(&address).filter(|_| may_hold);
+
+            // An agent of 0.3.0 or earlier names no block, and uses the one in its routes.
+            if block / 2 != SHARED_BLOCK {
+                if let Some(ports) = known {
+                    ports.confirm_choice(node);
+                }
+                continue;
+            }
+
             // No Node has had the IP after its current placement. So a report of that outranks the
             // routes that a new leader has adopted, which may be stale.
             let is_current = self.placements.list_placed().any(|(item, host)| {
@@ -151,14 +158,8 @@ impl Coordinator {
             if is_current {
                 let ports = SharedPorts::from_route(block, node.clone(), true);
                 self.shared_ports.insert(address, ports);
-            } else if agent
-                .may_hold
-                .as_ref()
-                .is_some_and(|held| held.contains(&address))
-            {
-                self.shared_ports
-                    .entry(address)
-                    .and_modify(|ports| ports.record_use(block));
+            } else if let Some(ports) = known {
+                ports.record_use(block);
             }
         }
     }

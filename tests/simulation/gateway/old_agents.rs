@@ -2,6 +2,7 @@
 
 use crate::api::egress_ip;
 use crate::controller::ControllerFault;
+use crate::history::{Workload, run_history};
 use crate::machine::{NodeFault, Release};
 use crate::scenarios::start;
 use crate::world::World;
@@ -62,5 +63,14 @@ fn an_old_agent_that_keeps_its_lease_is_not_exempt() {
             (false, false),
             "event {number}"
         );
+    }
+}
+
+/// In both, the leader reads in one turn that an agent hosts an IP, and that its Node shuts down.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn the_ports_of_an_old_agent_that_hosts_only_briefly_are_not_reused() {
+    for seed in [707_478_896, 707_479_052] {
+        run_history(seed, Workload::Egresses);
     }
 }
