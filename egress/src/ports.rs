@@ -25,6 +25,8 @@ pub struct SharedPorts {
     host: Option<(Name, Option<Name>)>,
     /// Whether nothing is known of an earlier host.
     is_guess: bool,
+    /// The epoch of the last call of [`SharedPorts::confirm_choice`].
+    confirmed_epoch: Option<u64>,
 }
 
 impl Default for SharedPorts {
@@ -33,6 +35,7 @@ impl Default for SharedPorts {
             block: 2 * SHARED_BLOCK,
             host: None,
             is_guess: true,
+            confirmed_epoch: None,
         }
     }
 }
@@ -44,6 +47,7 @@ impl SharedPorts {
             block: block ^ u32::from(!is_hosted),
             host: is_hosted.then_some((node, None)),
             is_guess: false,
+            confirmed_epoch: None,
         }
     }
 
@@ -67,9 +71,11 @@ impl SharedPorts {
         }
     }
 
-    /// Records that a Node has begun to host the IP with the half that was chosen for it.
-    pub fn confirm_choice(&mut self, node: &Name) {
-        if self.host.is_none() {
+    /// Records that a Node has begun to host the IP with the half that was chosen for it. A
+    /// repeated report must not switch the half again, so each epoch counts once.
+    pub fn confirm_choice(&mut self, node: &Name, epoch: u64) {
+        let is_new = self.confirmed_epoch.replace(epoch) != Some(epoch);
+        if is_new && self.host.is_none() {
             self.choose_block(node, None, None, true);
         }
     }
@@ -98,11 +104,9 @@ impl SharedPorts {
         let kept = kept.filter(|block| is_hosted && block / 2 == SHARED_BLOCK);
         let block = kept.unwrap_or(self.block ^ u32::from(self.host.is_none()));
         if is_hosted {
-            *self = SharedPorts {
-                block,
-                host: Some((node.clone(), boot.cloned())),
-                is_guess,
-            };
+            self.block = block;
+            self.host = Some((node.clone(), boot.cloned()));
+            self.is_guess = is_guess;
         }
         block
     }
@@ -239,6 +243,16 @@ fn a_node_without_the_connections_of_the_last_host_uses_the_other_shared_ports()
             of_next_leader.choose_block(&node.into(), Some(&boot.into()), None, true),
             block
         );
+    }
+}
+
+#[test]
+fn a_repeated_confirmation_switches_the_shared_ports_once() {
+    let mut ports = SharedPorts::from_route(2 * SHARED_BLOCK, "a".into(), true);
+    for (epoch, half) in [(1, 1), (1, 1), (2, 0)] {
+        ports.forget_host();
+        ports.confirm_choice(&"b".into(), epoch);
+        assert_eq!(ports.last_block(), 2 * SHARED_BLOCK + half);
     }
 }
 

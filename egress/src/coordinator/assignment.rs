@@ -142,10 +142,13 @@ impl Coordinator {
             let may_hold = agent.may_hold.iter().any(|held| held.contains(&address));
             let known = self.shared_ports.get_mut(&address).filter(|_| may_hold);
 
-            // An agent of 0.3.0 or earlier names no block, and uses the one in its routes.
+            // An agent of 0.3.0 or earlier names no block, and uses the one in its routes. At its
+            // first report, those are an earlier leader's.
             if block / 2 != SHARED_BLOCK {
-                if let Some(ports) = known {
-                    ports.confirm_choice(node);
+                if let Some(ports) = known
+                    && agent.last_heartbeat.is_some()
+                {
+                    ports.confirm_choice(node, hosted.epoch);
                 }
                 continue;
             }
