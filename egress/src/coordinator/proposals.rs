@@ -39,7 +39,7 @@ impl Coordinator {
                 .is_none_or(|agent| !agent.accepts_new_ips())
                 && !is_elsewhere()
         };
-        // After a reinstall, the agents were running already, and the recovery has waited for them.
+        // After a recovery, a Node without a session has lost its lease, so its IPs are down.
         let is_early = || {
             now - self.started_at < FIRST_SESSIONS_TIMEOUT
                 && !self.sessions.has_recovered()
