@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// A machine's disk.
 #[derive(Debug, Default)]
@@ -46,6 +47,9 @@ pub enum Steps {
     DiskAndMessages,
 }
 
+/// sled writes the manifest of a batch alone. Our pages are all longer.
+const BATCH_MANIFEST_MAX: usize = 32;
+
 /// Which writes fail because the disk is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Full {
@@ -54,6 +58,8 @@ pub enum Full {
     Nothing,
     /// Those to snapshots.
     Snapshots,
+    /// Those of sled's batch manifests. They fail late, after the writes that began with them.
+    BatchManifests,
     /// All.
     All,
 }
@@ -142,6 +148,14 @@ impl Disk {
         self.full = full;
     }
 
+    /// The real time that a write takes to fail.
+    pub fn failure_delay(&self) -> Duration {
+        match self.full {
+            Full::BatchManifests => Duration::from_millis(300),
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Where the remains of the disk are put when the machine dies.
     pub fn remains(&self) -> PathBuf {
         self.dir.with_extension("remains")
@@ -166,6 +180,9 @@ impl Disk {
         let fails = match self.full {
             Full::Nothing => false,
             Full::Snapshots => is_snapshot(path),
+            Full::BatchManifests => write
+                .as_ref()
+                .is_some_and(|write| write.length <= BATCH_MANIFEST_MAX),
             Full::All => true,
         };
         if fails && write.is_some() {

@@ -266,7 +266,11 @@ fn write_at(fd: c_int, offset: Option<off_t>, length: size_t) -> Result<(), c_in
     } else {
         None
     };
-    step(machine, &path, Some(Write { at, length }))
+    step(machine, &path, Some(Write { at, length })).inspect_err(|_| {
+        // The disk's lock is released first, so that other writes can pass this one.
+        let delay = machine.disk().failure_delay();
+        std::thread::sleep(delay);
+    })
 }
 
 /// Replaces libc's function.

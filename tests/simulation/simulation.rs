@@ -19,7 +19,7 @@
 //! | `schedule` | one run: faults, recovery, and the checks at every step |
 //! | `checks` | what must hold at the end of a run |
 //! | `every_step` | crashes at every step of bootstrap, snapshots and membership changes |
-//! | `scenarios`, `log` | tests of particular faults, and of the log alone |
+//! | `scenarios`, `log`, `store` | tests of particular faults, and of the log or the store alone |
 
 #![cfg_attr(
     not(feature = "scenarios"),
@@ -38,6 +38,7 @@ mod network;
 #[cfg(feature = "scenarios")]
 mod scenarios;
 mod schedule;
+mod store;
 mod workload;
 
 use std::path::{Path, PathBuf};

@@ -19,6 +19,7 @@ use super::kind_digests::KindDigests;
 use super::meta::Meta;
 use super::operations::{Operation, Operations};
 use super::search_keys::{IndexPair, for_each_index_hash};
+use super::watchdog::FlushWatchdog;
 use crate::codec::{self, Kind};
 use crate::{Change, Key, Ledger, Revision, Row};
 
@@ -42,6 +43,8 @@ pub(crate) struct Disk {
     db: Db,
     pub(super) operations: Operations,
     path: PathBuf,
+    /// Dropped last, because sled also flushes when a tree is dropped.
+    _watchdog: FlushWatchdog,
 }
 
 impl Disk {
@@ -63,11 +66,14 @@ impl Disk {
         })?;
         let tree =
             catch_sled_panic(|| Ok(BufferedTree::new(db.open_tree("rows")?, operations.clone())))?;
+        let watchdog = FlushWatchdog::start(&db).map_err(StoreError::io("start a thread", path))?;
+
         Ok(Disk {
             tree,
             db,
             operations: operations.clone(),
             path: path.to_owned(),
+            _watchdog: watchdog,
         })
     }
 

@@ -47,6 +47,7 @@ pub mod snapshot;
 mod snapshot_file;
 mod trail;
 mod view;
+mod watchdog;
 mod writer;
 
 use std::path::{Path, PathBuf};
