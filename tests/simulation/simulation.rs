@@ -143,18 +143,10 @@ fn a_fault_that_all_replicas_share_moves_no_leadership() {
     run_seeds(Schedule::run_with_shared_fault, 8);
 }
 
-/// In these seeds, a follower's disk hangs and recovers, and then the leader gets a wrong MTU.
 #[test]
 #[cfg(feature = "scenarios")]
 fn a_recovered_follower_does_not_delay_a_handover() {
-    for seed in [330_318_196, 330_318_197] {
-        let Report { violation, log, .. } = report(seed, 3, Schedule::run_with_gray_faults);
-        assert_eq!(violation, None, "seed {seed}\n{log}");
-        assert!(
-            log.contains("Filtered(LargeMessages)"),
-            "seed {seed} no longer generates this case\n{log}"
-        );
-    }
+    run_seeds(Schedule::run_with_recovered_follower, 16);
 }
 
 /// A long run counts as `weight` schedules.

@@ -99,6 +99,27 @@ impl Schedule {
         })
     }
 
+    /// Gives the leader a wrong MTU while a follower still reports a past stall of its disk.
+    pub fn run_with_recovered_follower(self) -> Report {
+        self.report(|schedule| {
+            let (_, follower) = schedule.formed()?;
+            let stall = Fault::Disk(Operation::SyncLog, FOREVER);
+            schedule.set_fault(follower, stall, true);
+            schedule.expect_progress(follower, stall)?;
+            schedule.set_fault(follower, stall, false);
+            schedule.pass_with(&[], stall, 3)?;
+
+            let (leader, _) = schedule.formed()?;
+            let wrong_mtu = Fault::Filtered(Filter::LargeMessages);
+            schedule.set_fault(leader, wrong_mtu, true);
+            schedule.expect_progress(leader, wrong_mtu)?;
+            schedule.set_fault(leader, wrong_mtu, false);
+
+            schedule.recover()?;
+            schedule.check()
+        })
+    }
+
     fn seed_modulo(&self, count: usize) -> usize {
         usize::try_from(self.world.seed % count as u64).expect("the number is small")
     }
