@@ -18,6 +18,9 @@ use crate::routes::Routes;
 /// How long a report must be missing before that counts. Two agents notice the same stall up to
 /// three samples apart.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(7);
+/// How much older than a reply a stall must be to have certainly begun before it. Ages are rounded
+/// down, and each agent samples them every 2 s.
+const AGE_MARGIN_SECONDS: u64 = 4;
 /// The most Nodes without an agent whose Pods are looked up.
 const AGENTLESS_MAX: usize = 64;
 
@@ -127,14 +130,16 @@ impl Traffic {
                 .get_key_value(&address.parse().ok()?)
                 .map(|(ip, host)| (*ip, *host))
         };
-        let mut receivers = HashMap::new();
+        let mut receivers = HashMap::<_, Vec<_>>::new();
         let mut stalled_at_host = HashSet::new();
         for (node, report) in &self.reports {
             let foreign = report
                 .misdirected
                 .iter()
                 .filter(|it| find_host(it).is_some_and(|(_, host)| host != node));
-            receivers.extend(foreign.map(|address| (address, node)));
+            for address in foreign {
+                receivers.entry(address).or_default().push((node, report));
+            }
             stalled_at_host.extend(
                 report
                     .stalls
@@ -152,7 +157,16 @@ impl Traffic {
                 };
                 // A Node's report is trusted only for its own traffic.
                 let fault = if node == host {
-                    explain_egress_node_stall(stall, receivers.get(&stall.address).copied())
+                    // The two ages grow in turns, so a verdict near the margin would flap.
+                    let is_established = self
+                        .faults_of(address)
+                        .any(|fault| fault.kind == TrafficFault::Misdirected);
+                    let mut candidates = receivers.get(&stall.address).into_iter().flatten();
+                    let receiver = candidates
+                        .clone()
+                        .find(|(_, report)| has_reply_during(report, stall))
+                        .or_else(|| candidates.next().filter(|_| is_established));
+                    explain_egress_node_stall(stall, receiver.map(|(node, _)| *node))
                 } else if **node == *stall.pod_node
                     && routes.ips_used_on(node).any(|it| it == address)
                 {
@@ -232,6 +246,18 @@ impl Traffic {
 
 fn path_key(stall: &Stall) -> [&str; 3] {
     [&stall.address, &stall.pod_node, &stall.egress_node]
+}
+
+/// Whether a Node has got a reply since a stall began. An earlier one says nothing about the route
+/// as it is now: the IP may have been moving. Reports without ages are taken at their word.
+fn has_reply_during(report: &TrafficReport, stall: &Stall) -> bool {
+    let reply_age = report.misdirected_age_seconds.get(&stall.address);
+    stall
+        .age_seconds
+        .zip(reply_age)
+        .is_none_or(|(stall_age, reply_age)| {
+            stall_age.saturating_sub(*reply_age) >= AGE_MARGIN_SECONDS
+        })
 }
 
 /// The fault behind a stall on the Egress Node. `receiver` is another Node that gets replies to its
@@ -387,3 +413,6 @@ fn describe_exhaustion(
         pod_node: None,
     }
 }
+
+#[cfg(test)]
+mod tests;

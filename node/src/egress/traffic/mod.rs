@@ -41,6 +41,9 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(20);
 const AUDIT_BACKOFF: u32 = 20;
 /// The most items in each list of a report, which every heartbeat repeats.
 const REPORTED_MAX: usize = 256;
+/// A stall this old began well before any misdirected reply that an agent remembers. Its reported
+/// age stops here, because each change of the report wakes the data plane.
+const STALL_AGE_MAX: Duration = MISDIRECTED_TIMEOUT.saturating_add(Duration::from_secs(10));
 
 /// The part of the plan that is measured.
 pub struct Targets {
@@ -259,6 +262,7 @@ impl Monitor {
                 is_sustained,
                 pod,
                 destination,
+                age_seconds: Some((now - misses.first).min(STALL_AGE_MAX).as_secs()),
             })
         });
         stalls.collect()
@@ -298,10 +302,14 @@ impl Monitor {
                     + STALL_GRACE
                     + MISDIRECTED_TIMEOUT
         });
-        self.latest.report.misdirected = lasting
-            .map(|(address, _)| address.to_string())
-            .take(REPORTED_MAX)
-            .collect();
+        let ages = lasting.take(REPORTED_MAX).map(|(address, left)| {
+            let age = MISDIRECTED_TIMEOUT.saturating_sub(left);
+            (address.to_string(), age.as_secs())
+        });
+
+        let report = &mut self.latest.report;
+        report.misdirected_age_seconds = ages.collect();
+        report.misdirected = report.misdirected_age_seconds.keys().cloned().collect();
         Ok(())
     }
 

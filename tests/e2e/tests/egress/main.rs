@@ -130,6 +130,7 @@ const FAILOVER: &[Case<Lab>] = &[
 const NETWORKS: &[Case<Lab>] = &[
     case!(measurement::the_step_at_which_connections_stop_is_reported),
     case!(measurement::one_connection_that_waits_is_enough),
+    case!(measurement::replies_count_as_misdirected_only_while_connections_wait),
     case!(measurement::only_tcp_needs_an_answer_and_no_other_answer_counts_for_it),
     case!(measurement::the_manuals_iptables_rules_open_a_firewall_that_drops),
     case!(hosts::icmp_errors_of_the_egress_node_reach_every_pod),

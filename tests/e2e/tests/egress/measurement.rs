@@ -1,6 +1,6 @@
 //! Faults that no check of the agent knows, and that only its counters of new connections show.
 
-use std::net::{TcpStream, UdpSocket};
+use std::net::{IpAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use holdfast_e2e::harness::Kind;
@@ -251,8 +251,56 @@ pub fn the_manuals_iptables_rules_open_a_firewall_that_drops(lab: &mut Lab) {
     lab.objects.expect_no_fault("walled");
 }
 
+pub fn replies_count_as_misdirected_only_while_connections_wait(lab: &mut Lab) {
+    let pod = Pod(1, 'a');
+    let egress_ip = of_pools(13)[V4];
+    lab.objects.create_egress("logs", &[pod], of_pools(13));
+    lab.replicas.move_to("logs", &of_pools(13), 2);
+    Route::new(pod, Outside, V4).expect_source(egress_ip);
+    let misroute = |lab: &mut Lab| {
+        lab.change(
+            Router,
+            &format!("ip route add {egress_ip} via 10.88.4.1"),
+            &format!("ip route delete {egress_ip}"),
+        );
+    };
+
+    // As while an IP moves: a server's stream reaches a Node that does not host the IP.
+    let _stream = start_datagrams(Outside, egress_ip);
+    misroute(lab);
+    until(
+        "node4 reports the stream",
+        || {
+            lab.replicas
+                .warnings(4, &[&format!("drops replies to {egress_ip},")])
+        },
+        |warnings| !warnings.is_empty(),
+    );
+    lab.undo_last_change();
+
+    let assigned = lab.objects.assignment("logs");
+    let _syslog = start_datagrams(pod, Outside.addresses()[V4]);
+    lab.observer.watch_for(DETECTION);
+    assert_eq!(lab.objects.assignment("logs"), assigned);
+    assert_eq!(assigned.1["status"], "True");
+
+    misroute(lab);
+    let began = Instant::now();
+    lab.objects.expect_fault("logs", "Misdirected");
+    assert!(began.elapsed() < DETECTION, "{:?}", began.elapsed());
+}
+
+/// Keeps sending datagrams that get no answer, each from a new port.
+fn start_datagrams(sender: Host, destination: IpAddr) -> Ticker<(Host, IpAddr)> {
+    Ticker::start((sender, destination), |&mut (sender, destination)| {
+        sender
+            .enter(|| UdpSocket::bind("0.0.0.0:0")?.send_to(b"log", (destination, 514)))
+            .expect("it has a route");
+        Duration::from_millis(200)
+    })
+}
+
 pub fn only_tcp_needs_an_answer_and_no_other_answer_counts_for_it(lab: &mut Lab) {
-    // The Nodes remember for 30 s that the earlier cases' IPs were misdirected.
     let quiet = Pod(1, 'a');
     let blocked = Pod(3, 'a');
     for (number, pod) in [(11, quiet), (12, blocked)] {
