@@ -160,6 +160,10 @@ impl Traffic {
                     // The two ages grow in turns, so a verdict near the margin would flap.
                     let is_established = self
                         .faults_of(address)
+                        .filter(|fault| {
+                            fault.node == *host
+                                && fault.pod_node.as_deref() == Some(&stall.pod_node)
+                        })
                         .any(|fault| fault.kind == TrafficFault::Misdirected);
                     let mut candidates = receivers.get(&stall.address).into_iter().flatten();
                     let receiver = candidates

@@ -100,3 +100,18 @@ fn a_fault_at_the_margin_lasts_until_the_reply_is_forgotten() {
     report(&mut traffic, "other", TrafficReport::default());
     assert_eq!(find_fault(&mut traffic), None);
 }
+
+#[test]
+fn a_later_stall_of_another_path_inherits_no_fault() {
+    let mut traffic = Traffic::default();
+    report_stall(&mut traffic, Step::DatagramAnswered, Some(6));
+    report_reply(&mut traffic, "other", Some(0));
+    assert!(find_fault(&mut traffic).is_some());
+
+    let mut later = traffic.reports["host"].clone();
+    later.stalls[0].pod_node = "worker".to_owned();
+    report(&mut traffic, "host", later);
+    report_reply(&mut traffic, "other", Some(20));
+
+    assert_eq!(find_fault(&mut traffic), None);
+}

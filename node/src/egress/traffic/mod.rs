@@ -42,7 +42,7 @@ const AUDIT_BACKOFF: u32 = 20;
 /// The most items in each list of a report, which every heartbeat repeats.
 const REPORTED_MAX: usize = 256;
 /// A stall this old began well before any misdirected reply that an agent remembers. Its reported
-/// age stops here, because each change of the report wakes the data plane.
+/// age stops here, because each change of the report is sent at once.
 const STALL_AGE_MAX: Duration = MISDIRECTED_TIMEOUT.saturating_add(Duration::from_secs(10));
 
 /// The part of the plan that is measured.
@@ -254,6 +254,9 @@ impl Monitor {
                 egress_node,
             } = path.clone();
             let is_sustained = misses.is_sustained() && !is_denied;
+            // A Pod's Node may be idle, and would send a heartbeat for each new age.
+            let age_seconds = (egress_node == self.node)
+                .then(|| (now - misses.first).min(STALL_AGE_MAX).as_secs());
             Some(Stall {
                 address: address.to_string(),
                 pod_node,
@@ -262,7 +265,7 @@ impl Monitor {
                 is_sustained,
                 pod,
                 destination,
-                age_seconds: Some((now - misses.first).min(STALL_AGE_MAX).as_secs()),
+                age_seconds,
             })
         });
         stalls.collect()
