@@ -25,7 +25,7 @@ pub struct SharedPorts {
     host: Option<(Name, Option<Name>)>,
     /// Whether nothing is known of an earlier host.
     is_guess: bool,
-    /// The epoch of the last call of [`SharedPorts::confirm_choice`].
+    /// The last epoch whose host has reported the IP.
     confirmed_epoch: Option<u64>,
 }
 
@@ -63,11 +63,13 @@ impl SharedPorts {
         self.host = None;
     }
 
-    /// Records the half of which a Node has given out ports.
-    pub fn record_use(&mut self, block: u32) {
+    /// Records the half of which a Node has given out ports. That confirms the epoch, which the
+    /// Node reports again without a half if its agent is rolled back.
+    pub fn record_use(&mut self, block: u32, epoch: u64) {
         if block / 2 == SHARED_BLOCK {
             self.block = block;
             self.is_guess = false;
+            self.confirmed_epoch = Some(epoch);
         }
     }
 
@@ -254,6 +256,16 @@ fn a_repeated_confirmation_switches_the_shared_ports_once() {
         ports.confirm_choice(&"b".into(), epoch);
         assert_eq!(ports.last_block(), 2 * SHARED_BLOCK + half);
     }
+}
+
+#[test]
+fn the_report_of_a_rolled_back_agent_does_not_switch_the_shared_ports() {
+    let mut ports = SharedPorts::default();
+    ports.record_use(2 * SHARED_BLOCK, 1);
+
+    ports.confirm_choice(&"a".into(), 1);
+
+    assert_eq!(ports.last_block(), 2 * SHARED_BLOCK);
 }
 
 #[test]

@@ -159,10 +159,11 @@ impl Coordinator {
                 item.assignment.epoch == hosted.epoch && item.address == address && host == node
             });
             if is_current {
-                let ports = SharedPorts::from_route(block, node.clone(), true);
+                let mut ports = SharedPorts::from_route(block, node.clone(), true);
+                ports.record_use(block, hosted.epoch);
                 self.shared_ports.insert(address, ports);
             } else if let Some(ports) = known {
-                ports.record_use(block);
+                ports.record_use(block, hosted.epoch);
             }
         }
     }

@@ -73,6 +73,13 @@ fn a_reinstall_does_not_wait_for_agents_that_have_left() {
     }
 }
 
+/// A Node is drained while its agent is rolled back, and the next host cannot import connections.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn a_drain_during_a_rollback_keeps_replies_with_their_pods() {
+    run_history(27_416_640, Workload::WithFloatingIps);
+}
+
 fn run_histories(workload: Workload) {
     let first = read_variable("HOLDFAST_SEED", 1);
     let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", choose_size(6, 48)));
