@@ -37,7 +37,10 @@ pub fn all_serve(calls: &Calls, names: &[String], event: u64) -> bool {
 /// - A read that was not confirmed is not older than its replica said.
 /// - The order of the log is one in which a single server could have done all calls
 ///   (linearizability).
-pub fn check(clients: &[Client], calls: &Calls) -> Result<(), String> {
+///
+/// If `history_may_expire`, the oldest commands may be missing from the history, but not from the
+/// ledger.
+pub fn check(clients: &[Client], calls: &Calls, history_may_expire: bool) -> Result<(), String> {
     let digests: Vec<u128> = clients
         .iter()
         .map(|client| client.node.store().digest())
@@ -51,8 +54,13 @@ pub fn check(clients: &[Client], calls: &Calls) -> Result<(), String> {
         store
             .check()
             .map_err(|error| format!("a ledger is not sound: {error}"))?;
+        let expired = if history_may_expire {
+            store.history_extent().first.saturating_sub(1)
+        } else {
+            0
+        };
         let changes = store
-            .changes(0, usize::MAX)
+            .changes(expired, usize::MAX)
             .map_err(|error| error.to_string())?;
         for change in changes {
             if let Cause::Command { object, .. } = &change.cause {
@@ -60,6 +68,10 @@ pub fn check(clients: &[Client], calls: &Calls) -> Result<(), String> {
             }
         }
     }
+    if history_may_expire {
+        add_expired_commands(&clients[0], calls, &mut in_log)?;
+    }
+
     for (name, write) in &calls.writes {
         let found = in_log.get(name);
         match (&write.answer, found) {
@@ -79,6 +91,37 @@ pub fn check(clients: &[Client], calls: &Calls) -> Result<(), String> {
     }
     ages(calls)?;
     order(calls, &in_log)
+}
+
+/// Finds the commands that the history has dropped by the Nodes that they created. Only the reply
+/// still says which entry had such a command.
+fn add_expired_commands(
+    client: &Client,
+    calls: &Calls,
+    in_log: &mut BTreeMap<String, u64>,
+) -> Result<(), String> {
+    let oldest_kept = in_log.values().copied().min().unwrap_or(u64::MAX);
+    let store = client.node.store();
+
+    for (name, write) in &calls.writes {
+        let is_applied = store.read(|ledger| ledger.tables().nodes().get(name.as_str()).is_some());
+        if !is_applied || in_log.contains_key(name) {
+            continue;
+        }
+
+        match write.answer {
+            Some((_, Fate::Done(index))) if index <= oldest_kept => {
+                in_log.insert(name.clone(), index);
+            }
+            Some((_, Fate::NotDone)) => {
+                return Err(format!(
+                    "{name} was said not to be applied, and is in the ledger"
+                ));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// A replica says how old a read without a confirmation may be. The read then shows every command

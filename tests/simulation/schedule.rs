@@ -70,6 +70,8 @@ pub struct Schedule {
     nodes_with_data: BTreeSet<NodeId>,
     /// The hosts that have had a gray fault, and so may resign.
     gray_hosts: BTreeSet<usize>,
+    /// The hosts whose clock has been ahead by more than the history's retention.
+    hosts_years_ahead: BTreeSet<usize>,
 }
 
 /// The result of a run.
@@ -121,6 +123,7 @@ impl Schedule {
             last_members: BTreeMap::new(),
             nodes_with_data: BTreeSet::new(),
             gray_hosts: BTreeSet::new(),
+            hosts_years_ahead: BTreeSet::new(),
             world,
         }
     }
@@ -670,6 +673,8 @@ impl Schedule {
             .filter_map(|host| host.view().client.clone())
             .collect();
         let calls = self.world.history.calls();
-        checks::check(&clients, &calls)
+        // The ledger's time follows a majority of the clocks, even if they are wrong.
+        let history_may_expire = self.hosts_years_ahead.len() > self.hosts.len() / 2;
+        checks::check(&clients, &calls, history_may_expire)
     }
 }

@@ -126,6 +126,16 @@ fn a_group_survives_random_trouble() {
     run_seeds(Schedule::run, 1);
 }
 
+/// Two of three replicas start with clocks that are ten years ahead.
+#[test]
+#[cfg_attr(not(feature = "scenarios"), ignore = "slow: .ci/run runs it")]
+fn no_write_is_lost_when_wrong_clocks_expire_the_history() {
+    let report = report(87_443_020, 3, Schedule::run);
+
+    assert!(report.done > 0);
+    assert_eq!(report.violation, None, "{}", report.log);
+}
+
 #[test]
 fn self_repair_loses_no_write_while_disks_are_wiped_and_return() {
     run_seeds(Schedule::run_with_self_repair, 1);

@@ -5,8 +5,9 @@ use crate::disk::{Death, Full, Steps, Trouble};
 use crate::host::Request;
 use crate::network::Link;
 
-/// By how many milliseconds a wall clock may be set ahead. The last one is ten years.
-const SKEWS: [i64; 6] = [0, 1_000, -1_000, 86_400_000, -86_400_000, 315_360_000_000];
+/// By how many milliseconds a wall clock may be set ahead.
+const SKEWS: [i64; 6] = [0, 1_000, -1_000, 86_400_000, -86_400_000, TEN_YEARS];
+const TEN_YEARS: i64 = 315_360_000_000;
 
 impl Schedule {
     /// Makes one of 13 kinds of trouble for one of the hosts. Some kinds need a host that is
@@ -61,6 +62,9 @@ impl Schedule {
                     self.name(host)
                 ));
                 self.hosts[host].machine.set_skew(skew);
+                if skew == TEN_YEARS {
+                    self.hosts_years_ahead.insert(host);
+                }
             }
             9 if is_running => {
                 let to = self.dice.below(self.hosts.len());
