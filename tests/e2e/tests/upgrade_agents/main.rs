@@ -275,12 +275,15 @@ fn replace_agent(lab: &mut Lab, node: u8, build: &Path) {
     }
 }
 
-/// Replaces the lab's cluster, whose version this build has raised.
+/// Replaces the lab's cluster, whose version this build has raised, with an install of the release.
 fn found_with(lab: &mut Lab, release: Release) {
     lab.reset_nodes();
     lab.replicas.lose_data();
     lab.free_controller_lease();
     lab.replicas.group.binary = release.binary();
+    for node in NODES {
+        lab.agent(node).binary = release.binary();
+    }
     lab.heal();
     lab.replicas.holdfast(&hold(release));
 }
