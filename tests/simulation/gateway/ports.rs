@@ -60,6 +60,9 @@ impl PortUsage {
                 .drain(..)
                 .map(|connection| connection.source);
             self.exempted.extend(sources);
+
+            // The leader takes the routed set for the one in use, and switches from that.
+            self.block = block ^ 1;
             return None;
         }
 
