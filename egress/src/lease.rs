@@ -359,6 +359,15 @@ impl Agent {
                     .is_some_and(|held| held.contains(&address)))
     }
 
+    /// Whether it reports an IP in another epoch, although it is no longer assigned that IP.
+    pub fn has_stale_placement(&self, address: IpAddr, epoch: u64) -> bool {
+        let is_kept =
+            self.assignments.contains_key(&address) || self.inherited.contains_key(&address);
+        let reported = self.carried.get(&address);
+
+        !is_kept && reported.is_some_and(|hosted| hosted.epoch != epoch)
+    }
+
     pub fn assignment_of(&self, address: IpAddr) -> Option<&v1::Assignment> {
         self.assignments.get(&address)
     }

@@ -276,7 +276,7 @@ impl Sessions {
                 .holders_of(item.address)
                 .iter()
                 .find(|holder| *holder != node);
-            if let Some(why) = self.find_assignment_blocker(node, other_holder, inputs) {
+            if let Some(why) = self.find_assignment_blocker(item, node, other_holder, inputs) {
                 debug!(%node, why, "delaying the assignment");
                 return AddressState::Waiting(node.clone(), why);
             }
@@ -319,13 +319,14 @@ impl Sessions {
 
         let has_answered =
             next == holder || (agent.has_stream() && self.moves.has_answer(item.address));
-        self.find_assignment_blocker(next, None, inputs)
+        self.find_assignment_blocker(item, next, None, inputs)
             .or_else(|| (!has_answered).then(|| "its agent has not answered".to_owned()))
     }
 
     /// Why a Node may not be assigned an IP that it lacks.
     fn find_assignment_blocker(
         &self,
+        item: &Item,
         node: &Name,
         other_holder: Option<&Name>,
         inputs: &Inputs,
@@ -345,6 +346,11 @@ impl Sessions {
                 self.explain_silence(other)
                     .unwrap_or_else(|| format!("Node {other} may still host it")),
             );
+        }
+
+        // The assignment would revive the old SNAT rules, which may be another Egress's.
+        if agent.has_stale_placement(item.address, item.assignment.epoch) {
+            return Some("its agent has not released an earlier placement of the IP".to_owned());
         }
 
         // A restored ledger may lack the session of the Node that holds the IP.

@@ -80,6 +80,13 @@ fn a_drain_during_a_rollback_keeps_replies_with_their_pods() {
     run_history(27_416_640, Workload::WithFloatingIps);
 }
 
+/// A lost Node returns just when its IP, which another Egress has got, has no other Node.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn a_new_lease_does_not_revive_the_rules_of_a_replaced_egress() {
+    run_history(119_180_809, Workload::WithFloatingIps);
+}
+
 fn run_histories(workload: Workload) {
     let first = read_variable("HOLDFAST_SEED", 1);
     let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", choose_size(6, 48)));

@@ -333,3 +333,27 @@ fn one_failover_reuses_ports_only_if_no_leader_has_heard_of_their_host() {
         );
     }
 }
+
+/// The Node still has the rules of the IP's previous Egress, which a new assignment would revive.
+#[test]
+fn an_ip_returns_to_a_lost_node_only_after_that_has_released_it() {
+    let mut world = start(3, Release::Current);
+    world.add_fault(2, NodeFault::StalledDataPlane, 20_000);
+    world.add_fault(2, NodeFault::CutToLeader, 8_000);
+    world.add_fault(2, NodeFault::CutFromPeers, 8_000);
+    world.run_for(6_000);
+
+    world.api.generations[0] += 1;
+    world.api.has_changed = true;
+    world.run_for(6_000);
+
+    assert!(world.pin_ip(0, 2));
+    world.run_for(5_000);
+    assert!(
+        world.machines[..2]
+            .iter()
+            .any(|other| other.hosts_ip(egress_ip(0)))
+    );
+
+    world.expect_within(6_000, "the return", |world| world.find_host(0) == Some(2));
+}
