@@ -340,6 +340,11 @@ impl Controller {
             } = *self;
             let seed = network.random.random();
             let now = network.now;
+            // A later event may have brought the election forward.
+            if let Some(deposed) = &mut self.deposed {
+                deposed.leads_until = deposed.leads_until.min(now + Duration::from_millis(950));
+            }
+
             let coordinator = Coordinator::new(
                 options,
                 Metrics::default(),
