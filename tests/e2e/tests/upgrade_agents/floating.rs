@@ -7,7 +7,7 @@ use holdfast_e2e::lab::floating::{
     create_set, expect_working, list_inbound, read_hosted, start_ordinal,
 };
 use holdfast_e2e::lab::flows::Flows;
-use holdfast_e2e::lab::host::{Host, MAIN, V4, V6};
+use holdfast_e2e::lab::host::{Host, MAIN, NODES, V4, V6};
 use holdfast_e2e::lab::objects::denies;
 use holdfast_e2e::lab::route::{Route, expect_sources, expect_usual_sources};
 use holdfast_e2e::lab::wait::until;
@@ -24,6 +24,10 @@ const END_WINDOW: &str = "settings set --rules-hold 5";
 pub fn the_rollback_window_changes_no_traffic_and_an_event_says_how_to_end_it(lab: &mut Lab) {
     found_with(lab, Release::LAST);
     replace_replicas(lab, &binary());
+    for node in NODES {
+        replace_agent(lab, node, &binary());
+    }
+
     create_set(lab);
     let flows = Flows::start(&list_outbound(), Flows::PAUSE);
 
