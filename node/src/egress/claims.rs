@@ -11,6 +11,7 @@ use tracing::debug;
 
 use super::advertiser::Advertiser;
 use super::announce::{Claim, Outgoing, PROBE_TIMEOUT, Phase};
+use super::continuity::ReleasedBlocks;
 use super::desired_state::DesiredState;
 use super::fence::Epochs;
 use super::lifetimes::LinkAddresses;
@@ -30,6 +31,7 @@ pub struct Claims {
     /// Whether the IPs of pools were removed from their interfaces for lack of a lease, and are not
     /// back yet.
     pub is_suspended: bool,
+    released: ReleasedBlocks,
     /// The previous agent's addresses, each with its link.
     inherited: BTreeSet<(IpAddr, u32)>,
     /// The minimum remaining lifetime of an address on its interface, in seconds.
@@ -64,6 +66,7 @@ impl Claims {
             lifetime: u32::try_from(options.restart_lease.as_secs()).unwrap_or(0) + LINGER,
             probe_timeout: PROBE_TIMEOUT,
             is_suspended: false,
+            released: ReleasedBlocks::default(),
             advertiser,
         };
         let route_link = claims
@@ -110,7 +113,7 @@ impl Claims {
                     .ok()
                     .and_then(|address| self.all.get_mut(&address))
                 {
-                    claim.continuity.record_used_block(block);
+                    claim.continuity.choose_block(block);
                 }
             }
         }
@@ -127,6 +130,22 @@ impl Claims {
                 .entry(*address)
                 .and_modify(|claim| claim.epoch = assignment.epoch);
         }
+    }
+
+    /// Ends the claims that are no longer assigned, and returns them.
+    pub fn remove_withdrawn(&mut self, orders: &DesiredState) -> BTreeMap<IpAddr, Claim> {
+        let ended: BTreeMap<_, _> = self
+            .all
+            .extract_if(.., |address, claim| {
+                orders.has_withdrawn(*address, claim.epoch)
+            })
+            .collect();
+
+        for (address, claim) in &ended {
+            self.released
+                .record_release(*address, claim.epoch, &claim.continuity);
+        }
+        ended
     }
 
     /// The IPs of pools that this Node hosts. A static IP never leaves its Node.
@@ -170,7 +189,10 @@ impl Claims {
                     Claim::PROBING
                 };
                 debug!(%address, epoch, ?phase, "claiming an egress IP");
-                Claim::new(epoch, phase, now)
+
+                let mut claim = Claim::new(epoch, phase, now);
+                claim.continuity = self.released.begin_claim(address, epoch);
+                claim
             });
             if let Some(received) = orders.hand_overs.remove(&address) {
                 let is_hosted = claim.is_hosted();

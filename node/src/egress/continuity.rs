@@ -6,6 +6,7 @@
 //! connections. Otherwise it imports none of them, because those ports must be free by the time
 //! that a later Node uses them. No clock and no I/O.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use holdfast_api::gateway::{SHARED_BLOCK, is_in_block, is_live};
@@ -39,6 +40,36 @@ impl Received {
     }
 }
 
+/// The epoch and the shared block in which this Node has last released each IP.
+///
+/// A leader can repeat an assignment before it hears of the release. Its routes then still name the
+/// block of the connections that the Node has dropped.
+#[derive(Default)]
+pub struct ReleasedBlocks(BTreeMap<IpAddr, (u64, u32)>);
+
+impl ReleasedBlocks {
+    pub fn record_release(&mut self, address: IpAddr, epoch: u64, continuity: &Continuity) {
+        let mut blocks = [continuity.kept_block, continuity.released_block].into_iter();
+
+        // A static IP has epoch 0 on every Node.
+        if epoch != 0
+            && let Some(block) = blocks.find(|block| *block != 0)
+        {
+            self.0.insert(address, (epoch, block));
+        }
+    }
+
+    /// In another epoch, other Nodes may have had the IP, so only the leader knows the free block.
+    pub fn begin_claim(&mut self, address: IpAddr, epoch: u64) -> Continuity {
+        let released = self.0.remove(&address).filter(|(then, _)| *then == epoch);
+
+        Continuity {
+            released_block: released.map_or(0, |(_, block)| block),
+            ..Continuity::default()
+        }
+    }
+}
+
 /// It lasts for as long as this Node claims the IP. A block of 0 is none.
 #[derive(Default)]
 pub struct Continuity {
@@ -49,6 +80,8 @@ pub struct Continuity {
     offered_block: u32,
     /// The shared ports of this Node's connections. They stay the same for as long as it has these.
     kept_block: u32,
+    /// The shared ports that this Node has released in this epoch, until it uses others.
+    released_block: u32,
 }
 
 impl Continuity {
@@ -100,7 +133,7 @@ impl Continuity {
     /// Call when the SNAT rules lack the IP, so that its connections are removed from the kernel.
     pub fn forget_connections(&mut self) {
         if self.pending_import().is_none() {
-            *self = Continuity::default();
+            self.kept_block = 0;
         }
     }
 
@@ -109,10 +142,15 @@ impl Continuity {
         self.kept_block
     }
 
-    /// Records the block in the SNAT rules. Only the first counts.
-    pub fn record_used_block(&mut self, block: u32) {
+    /// Chooses the block for the SNAT rules, unless the Node has one already.
+    pub fn choose_block(&mut self, routed_block: u32) {
+        if routed_block == 0 {
+            return;
+        }
+
+        let is_released = std::mem::take(&mut self.released_block) == routed_block;
         if self.kept_block == 0 {
-            self.kept_block = block;
+            self.kept_block = routed_block ^ u32::from(is_released);
         }
     }
 
@@ -188,7 +226,7 @@ fn shared_ports_are_kept_only_if_none_of_their_connections_is_lost() {
     ];
 
     let mut holder = Continuity::default();
-    holder.record_used_block(6);
+    holder.choose_block(6);
     holder.suspend(vec![shared]);
     let message = holder.into_hand_over(address, &[closed, own]);
 
@@ -218,5 +256,25 @@ fn shared_ports_are_kept_only_if_none_of_their_connections_is_lost() {
 
         next.forget_connections();
         assert_eq!(next.kept_block(), 0);
+    }
+}
+
+#[test]
+fn released_shared_ports_are_not_reused_in_the_same_epoch() {
+    let address = IpAddr::from([192, 0, 2, 1]);
+
+    for (epoch, routed, chosen) in [(1, 6, 7), (1, 7, 7), (1, 0, 0), (2, 6, 6)] {
+        let mut released = ReleasedBlocks::default();
+        let mut first = released.begin_claim(address, 1);
+        first.choose_block(6);
+        released.record_release(address, 1, &first);
+
+        let mut unused = released.begin_claim(address, 1);
+        unused.forget_connections();
+        released.record_release(address, 1, &unused);
+
+        let mut last = released.begin_claim(address, epoch);
+        last.choose_block(routed);
+        assert_eq!(last.kept_block(), chosen, "epoch {epoch}, routed {routed}");
     }
 }

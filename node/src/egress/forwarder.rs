@@ -167,17 +167,18 @@ impl Forwarder {
             claim.continuity.forget_connections();
         }
 
+        for (address, block) in plan.list_shared_blocks() {
+            claims
+                .all
+                .entry(address)
+                .and_modify(|claim| claim.continuity.choose_block(block));
+        }
+
         let kept = claims
             .all
             .iter()
             .map(|(address, claim)| (*address, claim.continuity.kept_block()));
         plan.replace_shared_blocks(&kept.filter(|(_, block)| *block != 0).collect());
-        for (address, block) in plan.list_shared_blocks() {
-            claims
-                .all
-                .entry(address)
-                .and_modify(|claim| claim.continuity.record_used_block(block));
-        }
     }
 
     /// See [`tables::write_tables`].

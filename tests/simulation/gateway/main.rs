@@ -87,6 +87,13 @@ fn a_new_lease_does_not_revive_the_rules_of_a_replaced_egress() {
     run_history(119_180_809, Workload::WithFloatingIps);
 }
 
+/// After a restore, a new leader repeats an assignment whose revocation the agent has only queued.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn a_repeated_assignment_keeps_replies_with_their_pods() {
+    run_history(321_117_113, Workload::WithFloatingIps);
+}
+
 fn run_histories(workload: Workload) {
     let first = read_variable("HOLDFAST_SEED", 1);
     let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", choose_size(6, 48)));

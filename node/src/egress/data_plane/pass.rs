@@ -60,22 +60,16 @@ impl DataPlane {
     fn release_unassigned(&mut self, orders: &DesiredState) -> io::Result<()> {
         let began = Instant::now();
         self.claims.follow_epochs(orders);
-        let is_withdrawn =
-            |address: IpAddr, claim: &Claim| orders.has_withdrawn(address, claim.epoch);
         let released: BTreeSet<_> = self
             .claims
             .list_leased()
-            .filter(|(ip, claim)| is_withdrawn(*ip, claim))
+            .filter(|(ip, claim)| orders.has_withdrawn(*ip, claim.epoch))
             .map(|(ip, _)| ip)
             .collect();
 
         // An IP whose export fails is released all the same, and its next Node gets no connections.
         let exported = self.export_connections(&released, orders);
-        let mut ended: BTreeMap<_, _> = self
-            .claims
-            .all
-            .extract_if(.., |ip, claim| is_withdrawn(*ip, claim))
-            .collect();
+        let mut ended = self.claims.remove_withdrawn(orders);
         if released.is_empty() {
             return Ok(());
         }

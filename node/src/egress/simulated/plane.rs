@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 use holdfast_api::v1;
 
 use super::conntrack::Conntrack;
-use crate::egress::continuity::Continuity;
+use crate::egress::continuity::{Continuity, ReleasedBlocks};
 use crate::egress::data_plane::Event;
 use crate::egress::desired_state::DesiredState;
 use crate::egress::fence::Fence;
@@ -76,18 +76,13 @@ struct Claim {
 
 impl Claim {
     fn inherit(epoch: u64, shared_block: Option<u32>) -> Claim {
-        let mut claim = Claim::new(epoch, None);
-        claim
-            .continuity
-            .record_used_block(shared_block.unwrap_or(0));
-        claim
-    }
+        let mut continuity = Continuity::default();
+        continuity.choose_block(shared_block.unwrap_or(0));
 
-    fn new(epoch: u64, probed_until: Option<Instant>) -> Claim {
         Claim {
             epoch,
-            probed_until,
-            continuity: Continuity::default(),
+            probed_until: None,
+            continuity,
         }
     }
 }
@@ -99,6 +94,7 @@ pub struct Plane {
     neighbours: Vec<String>,
     received: OrderId,
     claims: BTreeMap<IpAddr, Claim>,
+    released: ReleasedBlocks,
     is_leased: bool,
     conntrack: Conntrack,
     /// The hand-overs for the next status.
@@ -132,6 +128,7 @@ impl Plane {
                 .collect(),
             conntrack,
             hand_overs: Vec::new(),
+            released: ReleasedBlocks::default(),
             is_leased: true,
             next: DataPlaneStatus::default(),
             sent: DataPlaneStatus::default(),
@@ -225,6 +222,8 @@ impl Plane {
         for (address, claim) in self.claims.extract_if(.., |address, it| {
             self.orders.has_withdrawn(*address, it.epoch)
         }) {
+            self.released
+                .record_release(address, claim.epoch, &claim.continuity);
             if claim.probed_until.is_none() {
                 self.hand_overs.push(
                     claim
@@ -251,14 +250,15 @@ impl Plane {
             let received = self.orders.hand_overs.remove(address);
             let claim = self.claims.entry(*address).or_insert_with(|| {
                 taken += 1;
-                Claim::new(
-                    assignment.epoch,
-                    Some(if received.is_some() {
+                Claim {
+                    epoch: assignment.epoch,
+                    probed_until: Some(if received.is_some() {
                         now
                     } else {
                         now + PROBE_DURATION
                     }),
-                )
+                    continuity: self.released.begin_claim(*address, assignment.epoch),
+                }
             });
             if let Some(received) = received {
                 claim
@@ -291,11 +291,9 @@ impl Plane {
                     .finish_import(&self.conntrack.import(&wanted));
             }
 
-            let block = Some(claim.continuity.kept_block())
-                .filter(|block| *block != 0)
-                .unwrap_or(routed_block);
-            claim.continuity.record_used_block(block);
-            self.conntrack.set_block(*address, block);
+            claim.continuity.choose_block(routed_block);
+            self.conntrack
+                .set_block(*address, claim.continuity.kept_block());
         }
     }
 
