@@ -21,6 +21,8 @@ const LARGEST_BLOCKS: std::ops::Range<u32> = 8..12;
 pub struct SharedPorts {
     /// The half that the last host has used.
     block: u32,
+    /// That host, if it is known.
+    used_by: Option<Name>,
     /// The last host and its boot ID, while it still has the conntrack entries.
     host: Option<(Name, Option<Name>)>,
     /// Whether nothing is known of an earlier host.
@@ -33,6 +35,7 @@ impl Default for SharedPorts {
     fn default() -> SharedPorts {
         SharedPorts {
             block: 2 * SHARED_BLOCK,
+            used_by: None,
             host: None,
             is_guess: true,
             confirmed_epoch: None,
@@ -45,14 +48,16 @@ impl SharedPorts {
     pub fn from_route(block: u32, node: Name, is_hosted: bool) -> SharedPorts {
         SharedPorts {
             block: block ^ u32::from(!is_hosted),
+            used_by: is_hosted.then(|| node.clone()),
             host: is_hosted.then_some((node, None)),
             is_guess: false,
             confirmed_epoch: None,
         }
     }
 
-    pub fn last_block(&self) -> u32 {
-        self.block
+    /// The half that a Node has used, if it is known to be the IP's last host.
+    pub fn find_block_of(&self, node: &Name) -> Option<u32> {
+        (!self.is_guess && self.used_by.as_ref() == Some(node)).then_some(self.block)
     }
 
     pub fn is_guess(&self) -> bool {
@@ -65,9 +70,10 @@ impl SharedPorts {
 
     /// Records the half of which a Node has given out ports. That confirms the epoch, which the
     /// Node reports again without a half if its agent is rolled back.
-    pub fn record_use(&mut self, block: u32, epoch: u64) {
+    pub fn record_use(&mut self, node: &Name, block: u32, epoch: u64) {
         if block / 2 == SHARED_BLOCK {
             self.block = block;
+            self.used_by = Some(node.clone());
             self.is_guess = false;
             self.confirmed_epoch = Some(epoch);
         }
@@ -107,6 +113,7 @@ impl SharedPorts {
         let block = kept.unwrap_or(self.block ^ u32::from(self.host.is_none()));
         if is_hosted {
             self.block = block;
+            self.used_by = Some(node.clone());
             self.host = Some((node.clone(), boot.cloned()));
             self.is_guess = is_guess;
         }
@@ -254,18 +261,18 @@ fn a_repeated_confirmation_switches_the_shared_ports_once() {
     for (epoch, half) in [(1, 1), (1, 1), (2, 0)] {
         ports.forget_host();
         ports.confirm_choice(&"b".into(), epoch);
-        assert_eq!(ports.last_block(), 2 * SHARED_BLOCK + half);
+        assert_eq!(ports.block, 2 * SHARED_BLOCK + half);
     }
 }
 
 #[test]
 fn the_report_of_a_rolled_back_agent_does_not_switch_the_shared_ports() {
     let mut ports = SharedPorts::default();
-    ports.record_use(2 * SHARED_BLOCK, 1);
+    ports.record_use(&"a".into(), 2 * SHARED_BLOCK, 1);
 
     ports.confirm_choice(&"a".into(), 1);
 
-    assert_eq!(ports.last_block(), 2 * SHARED_BLOCK);
+    assert_eq!(ports.block, 2 * SHARED_BLOCK);
 }
 
 #[test]

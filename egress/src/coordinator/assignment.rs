@@ -160,17 +160,18 @@ impl Coordinator {
             });
             if is_current {
                 let mut ports = SharedPorts::from_route(block, node.clone(), true);
-                ports.record_use(block, hosted.epoch);
+                ports.record_use(node, block, hosted.epoch);
                 self.shared_ports.insert(address, ports);
             } else if let Some(ports) = known {
-                ports.record_use(block, hosted.epoch);
+                ports.record_use(node, block, hosted.epoch);
             }
         }
     }
 
     /// An agent of 0.3.0 or earlier does not name its shared ports, and cuts its list only at its
-    /// limit.
-    pub(super) fn complete_earlier_hand_overs(&self, hand_overs: &mut [v1::HandOver]) {
+    /// limit. A stalled agent may release an IP that another Node has hosted since, and lacks that
+    /// Node's connections.
+    pub(super) fn complete_earlier_hand_overs(&self, node: &Name, hand_overs: &mut [v1::HandOver]) {
         let is_whole = hand_overs
             .iter()
             .map(|hand_over| hand_over.connections.len())
@@ -186,9 +187,7 @@ impl Coordinator {
                 .parse()
                 .ok()
                 .and_then(|address| self.shared_ports.get(&address));
-            hand_over.shared_block = ports
-                .filter(|ports| !ports.is_guess())
-                .map(SharedPorts::last_block);
+            hand_over.shared_block = ports.and_then(|ports| ports.find_block_of(node));
         }
     }
 

@@ -193,7 +193,7 @@ impl Coordinator {
         self.admit_egress_nodes_named_in_routes(node, &report.routes, now);
         self.record_routes(node, &mut report);
         self.record_used_ports(node, &report);
-        self.complete_earlier_hand_overs(&mut report.hand_overs);
+        self.complete_earlier_hand_overs(node, &mut report.hand_overs);
         self.emit_new_warnings(node, &report);
         self.traffic.handle_report(node, &mut report);
         let has_new_health = self.record_health(node, &mut report, now);

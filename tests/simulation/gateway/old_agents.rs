@@ -66,6 +66,13 @@ fn an_old_agent_that_keeps_its_lease_is_not_exempt() {
     }
 }
 
+/// A new leader hears of an IP first from a stalled agent that has long lost it.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn the_late_hand_over_of_an_old_agent_does_not_count_as_complete() {
+    run_history(555_001_387, Workload::Egresses);
+}
+
 /// In both, the leader reads in one turn that an agent hosts an IP, and that its Node shuts down.
 #[test]
 #[ignore = "slow: .ci/run runs it"]
