@@ -143,7 +143,7 @@ impl Claims {
 
         for (address, claim) in &ended {
             self.released
-                .record_release(*address, claim.epoch, &claim.continuity);
+                .record_release(*address, claim.epoch, &claim.continuity, Instant::now());
         }
         ended
     }
@@ -191,7 +191,7 @@ impl Claims {
                 debug!(%address, epoch, ?phase, "claiming an egress IP");
 
                 let mut claim = Claim::new(epoch, phase, now);
-                claim.continuity = self.released.begin_claim(address, epoch);
+                claim.continuity = self.released.begin_claim(address, epoch, now);
                 claim
             });
             if let Some(received) = orders.hand_overs.remove(&address) {

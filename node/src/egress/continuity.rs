@@ -8,11 +8,16 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
 
 use holdfast_api::gateway::{SHARED_BLOCK, is_in_block, is_live};
 use holdfast_api::v1;
 
 use crate::netlink::conntrack::Connection;
+
+/// How long a release counts. A repeated assignment is already on its way by then, while a restore
+/// or a reinstall can reuse the epoch later, after other Nodes have had the IP.
+const RELEASE_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The connections that another Node has handed over.
 pub struct Received {
@@ -45,26 +50,41 @@ impl Received {
 /// A leader can repeat an assignment before it hears of the release. Its routes then still name the
 /// block of the connections that the Node has dropped.
 #[derive(Default)]
-pub struct ReleasedBlocks(BTreeMap<IpAddr, (u64, u32)>);
+pub struct ReleasedBlocks(BTreeMap<IpAddr, Release>);
+
+struct Release {
+    epoch: u64,
+    block: u32,
+    at: Instant,
+}
 
 impl ReleasedBlocks {
-    pub fn record_release(&mut self, address: IpAddr, epoch: u64, continuity: &Continuity) {
+    pub fn record_release(
+        &mut self,
+        address: IpAddr,
+        epoch: u64,
+        continuity: &Continuity,
+        at: Instant,
+    ) {
         let mut blocks = [continuity.kept_block, continuity.released_block].into_iter();
 
         // A static IP has epoch 0 on every Node.
         if epoch != 0
             && let Some(block) = blocks.find(|block| *block != 0)
         {
-            self.0.insert(address, (epoch, block));
+            self.0.insert(address, Release { epoch, block, at });
         }
     }
 
     /// In another epoch, other Nodes may have had the IP, so only the leader knows the free block.
-    pub fn begin_claim(&mut self, address: IpAddr, epoch: u64) -> Continuity {
-        let released = self.0.remove(&address).filter(|(then, _)| *then == epoch);
+    pub fn begin_claim(&mut self, address: IpAddr, epoch: u64, now: Instant) -> Continuity {
+        let release = self
+            .0
+            .remove(&address)
+            .filter(|release| release.epoch == epoch && now < release.at + RELEASE_LIFETIME);
 
         Continuity {
-            released_block: released.map_or(0, |(_, block)| block),
+            released_block: release.map_or(0, |release| release.block),
             ..Continuity::default()
         }
     }
@@ -260,21 +280,32 @@ fn shared_ports_are_kept_only_if_none_of_their_connections_is_lost() {
 }
 
 #[test]
-fn released_shared_ports_are_not_reused_in_the_same_epoch() {
+fn released_shared_ports_are_not_reused_by_a_repeated_assignment() {
     let address = IpAddr::from([192, 0, 2, 1]);
+    let now = Instant::now();
 
-    for (epoch, routed, chosen) in [(1, 6, 7), (1, 7, 7), (1, 0, 0), (2, 6, 6)] {
+    for (epoch, seconds, routed, chosen) in [
+        (1, 0, 6, 7),
+        (1, 0, 7, 7),
+        (1, 0, 0, 0),
+        (2, 0, 6, 6),
+        (1, 5, 6, 6),
+    ] {
         let mut released = ReleasedBlocks::default();
-        let mut first = released.begin_claim(address, 1);
+        let mut first = released.begin_claim(address, 1, now);
         first.choose_block(6);
-        released.record_release(address, 1, &first);
+        released.record_release(address, 1, &first, now);
 
-        let mut unused = released.begin_claim(address, 1);
+        let mut unused = released.begin_claim(address, 1, now);
         unused.forget_connections();
-        released.record_release(address, 1, &unused);
+        released.record_release(address, 1, &unused, now);
 
-        let mut last = released.begin_claim(address, epoch);
+        let mut last = released.begin_claim(address, epoch, now + Duration::from_secs(seconds));
         last.choose_block(routed);
-        assert_eq!(last.kept_block(), chosen, "epoch {epoch}, routed {routed}");
+        assert_eq!(
+            last.kept_block(),
+            chosen,
+            "epoch {epoch} after {seconds} s, routed {routed}"
+        );
     }
 }

@@ -94,6 +94,15 @@ fn a_repeated_assignment_keeps_replies_with_their_pods() {
     run_history(321_117_113, Workload::WithFloatingIps);
 }
 
+/// A restore and a reinstall each give a Node an IP in an epoch that it has released before.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn a_reused_epoch_keeps_replies_with_their_pods() {
+    for seed in [330_318_340, 330_319_063] {
+        run_history(seed, Workload::Egresses);
+    }
+}
+
 fn run_histories(workload: Workload) {
     let first = read_variable("HOLDFAST_SEED", 1);
     let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", choose_size(6, 48)));

@@ -179,7 +179,7 @@ impl Plane {
         drop(observed);
 
         self.orders.apply_order(order);
-        self.release_unassigned();
+        self.release_unassigned(now);
         if !self.orders.has_routes {
             return;
         }
@@ -207,7 +207,7 @@ impl Plane {
         observed.egress_nodes = egress_nodes;
     }
 
-    fn release_unassigned(&mut self) {
+    fn release_unassigned(&mut self, now: Instant) {
         for (address, assignment) in self
             .orders
             .assignments
@@ -223,7 +223,7 @@ impl Plane {
             self.orders.has_withdrawn(*address, it.epoch)
         }) {
             self.released
-                .record_release(address, claim.epoch, &claim.continuity);
+                .record_release(address, claim.epoch, &claim.continuity, now);
             if claim.probed_until.is_none() {
                 self.hand_overs.push(
                     claim
@@ -257,7 +257,7 @@ impl Plane {
                     } else {
                         now + PROBE_DURATION
                     }),
-                    continuity: self.released.begin_claim(*address, assignment.epoch),
+                    continuity: self.released.begin_claim(*address, assignment.epoch, now),
                 }
             });
             if let Some(received) = received {
