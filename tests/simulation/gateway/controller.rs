@@ -1,6 +1,6 @@
 //! The real ledger on a modelled log, and the engines of its leader, joined as `Term` joins them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -41,6 +41,7 @@ struct Leader {
     inputs: VecDeque<Input>,
     proposals: VecDeque<(Instant, (Rows, Action))>,
     listed_pods: Option<BTreeMap<IpAddr, PodAddress>>,
+    closed_streams: BTreeSet<u64>,
 }
 
 /// A leader that runs on in the minority of a partition. Its proposals never commit.
@@ -96,6 +97,29 @@ impl Leader {
         }
     }
 
+    /// Records the queued reports that the coordinator will read. It discards those on a stream
+    /// that it has closed, or that the Node's next stream has overtaken.
+    fn record_read_reports(&self, network: &mut Network) {
+        let mut reconnected = BTreeSet::new();
+
+        for input in &self.inputs {
+            match input {
+                Input::Opened { hello, .. } => _ = reconnected.insert(&hello.agent.node),
+                Input::Heartbeat {
+                    node,
+                    stream,
+                    report,
+                    ..
+                } if !self.closed_streams.contains(stream) && !reconnected.contains(node) => {
+                    network
+                        .read_reports
+                        .push((node.clone(), (**report).clone()));
+                }
+                _ => {}
+            }
+        }
+    }
+
     /// Sends the outputs for streams, and returns the others. A deposed leader has no newer
     /// `ledger`.
     fn run_coordinator(
@@ -127,6 +151,9 @@ impl Leader {
             lag: Duration::ZERO,
         }) {
             if let Output::Stream(id, output) = output {
+                if matches!(output, StreamOutput::Close) {
+                    self.closed_streams.insert(id);
+                }
                 self.renewer.handle_output(id, &output);
                 network.send_response(id, output);
             } else {
@@ -362,6 +389,7 @@ impl Controller {
                 inputs,
                 proposals,
                 listed_pods,
+                closed_streams: BTreeSet::new(),
             });
             // A new leader has to list the Pods.
             self.faults
@@ -411,13 +439,7 @@ impl Controller {
         else {
             return;
         };
-        for input in &leader.inputs {
-            if let Input::Heartbeat { node, report, .. } = input {
-                network
-                    .read_reports
-                    .push((node.clone(), (**report).clone()));
-            }
-        }
+        leader.record_read_reports(network);
 
         for output in leader.run_coordinator(Some(&self.ledger), is_leader, machines, network) {
             match output {

@@ -103,6 +103,13 @@ fn a_reused_epoch_keeps_replies_with_their_pods() {
     }
 }
 
+/// A Node begins to host an IP, and its next stream overtakes the reports of that.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn a_report_on_a_replaced_stream_does_not_count_as_heard() {
+    run_history(108_575_010, Workload::WithFloatingIps);
+}
+
 fn run_histories(workload: Workload) {
     let first = read_variable("HOLDFAST_SEED", 1);
     let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", choose_size(6, 48)));
