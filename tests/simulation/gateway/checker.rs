@@ -18,6 +18,8 @@ pub struct Checker {
     /// An agent of 0.1.0 has no shared ports, and cannot tell a new leader which are in use.
     pub ignores_ports: bool,
     passing: BTreeSet<usize>,
+    /// The Nodes whose lease has expired while they passed an IP, until they pass one again.
+    expired: BTreeSet<usize>,
     /// The newest Egress whose Pods have left from each IP.
     newest_users: BTreeMap<IpAddr, String>,
 }
@@ -35,7 +37,14 @@ impl Checker {
                     "the lease of the healthy holder {name} has expired"
                 ));
             }
-            for ip in machine.passing_ips() {
+
+            if was_passing && kernel.lease_left().is_none() {
+                self.expired.insert(number);
+            }
+            let ips = machine.passing_ips();
+            let has_resumed = !ips.is_empty() && self.expired.remove(&number);
+
+            for ip in ips {
                 self.passing.insert(number);
                 if let Some(other) = hosts.insert(ip, name) {
                     return Some(format!("{other} and {name} both pass {ip}"));
@@ -43,7 +52,12 @@ impl Checker {
                 if let Some(route) = self.find_wrong_source(machine, ip) {
                     return Some(format!("{name} gives a Pod another Egress's IP: {route}"));
                 }
-                let violation = self.ports.entry(ip).or_default().use_host(machine, ip);
+
+                let usage = self.ports.entry(ip).or_default();
+                if has_resumed {
+                    usage.record_resumption(machine);
+                }
+                let violation = usage.use_host(machine, ip);
                 if violation.is_some() && !self.ignores_ports && has_routed_pods(machines, ip) {
                     return violation;
                 }

@@ -54,7 +54,9 @@ pub struct Machine {
     pub name: Name,
     pub boot: Boot,
     boots: u32,
-    process: Option<(Process, Release)>,
+    process: Option<Process>,
+    /// The release of the agent that started last. Its rules stay in the kernel when it stops.
+    pub last_release: Release,
     /// The release of the next agent.
     pub release: Release,
     pub is_cilium_mode: bool,
@@ -93,7 +95,7 @@ impl Machine {
     }
 
     pub fn running_release(&self) -> Option<Release> {
-        self.process.as_ref().map(|(_, release)| *release)
+        self.has_agent().then_some(self.last_release)
     }
 
     pub fn is_pod_running(&self) -> bool {
@@ -115,8 +117,7 @@ impl Machine {
     }
 
     pub fn programmed_floating_ips(&self) -> Option<Vec<v1::FloatingIp>> {
-        let (process, _) = self.process.as_ref()?;
-        process.programmed_floating_ips()
+        self.process.as_ref()?.programmed_floating_ips()
     }
 
     pub fn kill_agent(&mut self, network: &mut Network) {
@@ -166,9 +167,9 @@ impl Machine {
         let is_stalled = self.has_fault(NodeFault::StalledDataPlane);
         self.process
             .iter_mut()
-            .for_each(|(process, _)| process.set_plane_stalled(is_stalled));
+            .for_each(|process| process.set_plane_stalled(is_stalled));
 
-        let Some((process, _)) = self
+        let Some(process) = self
             .process
             .as_ref()
             .filter(|_| !self.has_fault(NodeFault::Paused))
@@ -205,7 +206,8 @@ impl Machine {
             network.random.random(),
             network.now,
         );
-        self.process = Some((process.expect("the model does not fail"), self.release));
+        self.process = Some(process.expect("the model does not fail"));
+        self.last_release = self.release;
         self.is_pod_deleted = None;
         self.inbox.clear();
     }
@@ -253,7 +255,7 @@ impl Machine {
 
     /// Handles one thing that has arrived. Returns `None` if there is nothing.
     pub fn handle_next(&mut self, network: &mut Network) -> Option<()> {
-        let (process, _) = self
+        let process = self
             .process
             .as_ref()
             .filter(|_| !self.has_fault(NodeFault::Paused))?;
@@ -310,7 +312,8 @@ impl Machine {
     }
 
     fn stimulate(&mut self, mut stimulus: Stimulus, network: &mut Network) {
-        let Some(&mut (ref mut process, release)) = self.process.as_mut() else {
+        let release = self.last_release;
+        let Some(process) = &mut self.process else {
             return;
         };
         if let Stimulus::Order(order) = &mut stimulus

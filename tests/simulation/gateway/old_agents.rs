@@ -39,6 +39,16 @@ fn one_failover_reuses_the_ports_of_an_old_agent_whose_lease_had_expired() {
     assert_eq!(fail_over_after(expire_lease, Release::Third), (true, true));
 }
 
+/// In both, an old agent whose lease had expired stops, and its IP then fails over. In the second,
+/// its Node reboots before it has got the new routes.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn a_stopped_old_agent_causes_no_port_reuse_beyond_its_limit() {
+    for seed in [321_118_457, 321_122_460] {
+        run_history(seed, Workload::WithFloatingIps);
+    }
+}
+
 #[test]
 fn a_current_agent_whose_lease_had_expired_is_not_exempt() {
     assert_eq!(
@@ -49,12 +59,13 @@ fn a_current_agent_whose_lease_had_expired_is_not_exempt() {
 
 #[test]
 fn an_old_agent_that_keeps_its_lease_is_not_exempt() {
-    let events: [fn(&mut World); 5] = [
+    let events: [fn(&mut World); 6] = [
         |_| {},
         World::change_leader,
         |world| world.impair_controller(ControllerFault::NoQuorum, 6_000),
         |world| world.add_fault(HOST, NodeFault::CutToLeader, 1_000),
         |world| world.machines[HOST].terminate_agent(true, &mut world.network),
+        |world| world.machines[HOST].kill_agent(&mut world.network),
     ];
 
     for (number, event) in events.into_iter().enumerate() {

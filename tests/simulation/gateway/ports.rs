@@ -40,6 +40,8 @@ enum Evidence {
     Current,
     /// A stale route, or nothing of the last switch.
     Outdated,
+    /// The host's lease had expired, and its agent is too old to report which set it has kept.
+    Unreportable,
 }
 
 struct Connection {
@@ -94,12 +96,28 @@ impl PortUsage {
             return None;
         }
 
-        if block != self.block {
+        if block != self.block || self.evidence == Evidence::Unreportable {
             self.evidence = Evidence::Outdated;
         }
         self.host = machine.name.to_string();
         self.block = block;
         (0..CONNECTIONS_PER_HOST).find_map(|_| self.open_connection(machine, ip))
+    }
+
+    /// Call when the machine passes the IP after its lease had expired.
+    pub fn record_resumption(&mut self, machine: &Machine) {
+        let conntrack = &machine.boot.conntrack;
+        let has_kept_connections = self
+            .connections
+            .iter()
+            .any(|kept| !kept.is_broken && conntrack.find_pod(kept.source) == Some(kept.pod));
+
+        if self.host == *machine.name
+            && has_kept_connections
+            && machine.last_release < Release::Current
+        {
+            self.evidence = Evidence::Unreportable;
+        }
     }
 
     pub fn record_election(&mut self) {
@@ -109,7 +127,7 @@ impl PortUsage {
     }
 
     pub fn record_reported_host(&mut self, node: &str) {
-        if self.host == node {
+        if self.host == node && self.evidence != Evidence::Unreportable {
             self.evidence = Evidence::Current;
         }
     }
@@ -161,9 +179,7 @@ impl PortUsage {
 /// after a lapsed lease. It cannot report that it has kept them. So no set is free for its
 /// successor, which the manual lists as a limit. `old_agents` pins when this applies.
 fn uses_both_sets(machine: &Machine, ip: IpAddr, block: u32) -> bool {
-    let is_earlier = machine
-        .running_release()
-        .is_some_and(|release| release < Release::Current);
+    let is_earlier = machine.last_release < Release::Current;
     let mut routes = machine
         .boot
         .routes
