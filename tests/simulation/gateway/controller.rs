@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use holdfast_api::v1;
 use holdfast_egress::engine::{
     Coordinator, Input, Metrics, Output, Placements, Proposal, Renewer, Rows, StreamOutput, Turn,
 };
@@ -13,7 +14,7 @@ use holdfast_statemachine::command::RaiseRules;
 
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::store::restored_rows;
-use holdfast_statemachine::{Action, Adopt, Command, Entry, Key, Ledger, Mode, Row, Source};
+use holdfast_statemachine::{Action, Adopt, Command, Entry, Key, Ledger, Mode, Name, Row, Source};
 use rand::RngExt;
 
 use crate::api::Api;
@@ -42,6 +43,14 @@ struct Leader {
     proposals: VecDeque<(Instant, (Rows, Action))>,
     listed_pods: Option<BTreeMap<IpAddr, PodAddress>>,
     closed_streams: BTreeSet<u64>,
+}
+
+struct QueuedReport {
+    node: Name,
+    stream: u64,
+    report: v1::NodeReport,
+    /// Whether the Node's next stream is ahead of it in the queue.
+    is_overtaken: bool,
 }
 
 /// A leader that runs on in the minority of a partition. Its proposals never commit.
@@ -97,10 +106,10 @@ impl Leader {
         }
     }
 
-    /// Records the queued reports that the coordinator will read. It discards those on a stream
-    /// that it has closed, or that the Node's next stream has overtaken.
-    fn record_read_reports(&self, network: &mut Network) {
+    /// The reports that wait for the coordinator, on streams that it has not closed.
+    fn list_queued_reports(&self) -> Vec<QueuedReport> {
         let mut reconnected = BTreeSet::new();
+        let mut reports = Vec::new();
 
         for input in &self.inputs {
             match input {
@@ -110,14 +119,18 @@ impl Leader {
                     stream,
                     report,
                     ..
-                } if !self.closed_streams.contains(stream) && !reconnected.contains(node) => {
-                    network
-                        .read_reports
-                        .push((node.clone(), (**report).clone()));
+                } if !self.closed_streams.contains(stream) => {
+                    reports.push(QueuedReport {
+                        node: node.clone(),
+                        stream: *stream,
+                        report: (**report).clone(),
+                        is_overtaken: reconnected.contains(node),
+                    });
                 }
                 _ => {}
             }
         }
+        reports
     }
 
     /// Sends the outputs for streams, and returns the others. A deposed leader has no newer
@@ -439,9 +452,17 @@ impl Controller {
         else {
             return;
         };
-        leader.record_read_reports(network);
+        let reports = leader.list_queued_reports();
+        let outputs = leader.run_coordinator(Some(&self.ledger), is_leader, machines, network);
 
-        for output in leader.run_coordinator(Some(&self.ledger), is_leader, machines, network) {
+        // A coordinator that admits the next stream discards the rest of the old one.
+        for queued in reports {
+            if !(queued.is_overtaken && leader.closed_streams.contains(&queued.stream)) {
+                network.read_reports.push((queued.node, queued.report));
+            }
+        }
+
+        for output in outputs {
             match output {
                 Output::Propose(rows, action) => {
                     let is_refused = self.faults.contains_key(&ControllerFault::DisksFull);
