@@ -106,7 +106,7 @@ impl Checker {
     pub fn record_reported_ips(&mut self, node: &str, report: &v1::NodeReport) {
         for hosted in report.carried.iter().filter(|carried| carried.realised) {
             if let Some(usage) = self.find_usage(&hosted.address) {
-                usage.record_reported_host(node);
+                usage.record_reported_host(node, hosted);
             }
         }
     }

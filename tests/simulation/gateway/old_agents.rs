@@ -57,6 +57,28 @@ fn a_current_agent_whose_lease_had_expired_is_not_exempt() {
     );
 }
 
+/// The new agent reports the set that it has kept.
+#[test]
+fn an_upgrade_ends_the_limit_of_an_old_agent() {
+    let mut world = start(3, Release::Third);
+    let ip = egress_ip(0);
+    let usage = world
+        .checker
+        .ports
+        .get_mut(&ip)
+        .expect("it has connections");
+    usage.record_resumption(&world.machines[HOST]);
+
+    world.run_for(3_000);
+    assert!(!world.checker.ports[&ip].is_known_to_leader());
+
+    world.machines[HOST].release = Release::Current;
+    world.machines[HOST].terminate_agent(true, &mut world.network);
+    world.run_for(5_000);
+    assert_eq!(world.find_host(0), Some(HOST));
+    assert!(world.checker.ports[&ip].is_known_to_leader());
+}
+
 #[test]
 fn an_old_agent_that_keeps_its_lease_is_not_exempt() {
     let events: [fn(&mut World); 6] = [

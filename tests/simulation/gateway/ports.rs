@@ -38,7 +38,7 @@ enum Evidence {
     Missing,
     /// The host's report, or a first route that is current.
     Current,
-    /// A stale route, or nothing of the last switch.
+    /// A stale route, or no report since the last switch or since an unreportable host.
     Outdated,
     /// The host's lease had expired, and its agent is too old to report which set it has kept.
     Unreportable,
@@ -78,8 +78,7 @@ impl PortUsage {
             self.broken += 1;
         }
         // Without current evidence the leader may choose the same set, as the manual says.
-        if self.evidence != Evidence::Current && self.broken > broken_before && block == self.block
-        {
+        if !self.is_known_to_leader() && self.broken > broken_before && block == self.block {
             let lost = self
                 .connections
                 .extract_if(.., |it| it.is_broken && it.failovers == 0);
@@ -126,8 +125,11 @@ impl PortUsage {
         }
     }
 
-    pub fn record_reported_host(&mut self, node: &str) {
-        if self.host == node && self.evidence != Evidence::Unreportable {
+    pub fn record_reported_host(&mut self, node: &str, hosted: &v1::CarriedAddress) {
+        let is_conclusive =
+            hosted.kept_shared_block != 0 || self.evidence != Evidence::Unreportable;
+
+        if self.host == node && is_conclusive {
             self.evidence = Evidence::Current;
         }
     }
@@ -170,6 +172,10 @@ impl PortUsage {
         })
     }
 
+    pub fn is_known_to_leader(&self) -> bool {
+        self.evidence == Evidence::Current
+    }
+
     pub fn shared_block(&self) -> u32 {
         self.block
     }
@@ -177,7 +183,8 @@ impl PortUsage {
 
 /// Whether an agent of 0.3.0 or earlier is routed to the other set than that of its connections, as
 /// after a lapsed lease. It cannot report that it has kept them. So no set is free for its
-/// successor, which the manual lists as a limit. `old_agents` pins when this applies.
+/// successor, which the manual lists as a limit. Its rules count also after it has stopped.
+/// `old_agents` pins when this applies.
 fn uses_both_sets(machine: &Machine, ip: IpAddr, block: u32) -> bool {
     let is_earlier = machine.last_release < Release::Current;
     let mut routes = machine
