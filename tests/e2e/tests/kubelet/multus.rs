@@ -20,6 +20,20 @@ fn documented(heading: &str) -> &'static str {
         .expect("a block")
 }
 
+/// Gives each Node an `eth1` on the LAN.
+///
+/// It must not answer ARP for the Node's IP. Unlike a network card, it gets its frames through the
+/// bridge, and the Node's connections to a Service hang if their replies arrive that way.
+pub fn add_second_interfaces(cluster: &Cluster) {
+    let script = "ip link add eth1 link pods type macvlan mode bridge
+                  echo 1 > /proc/sys/net/ipv4/conf/eth1/arp_ignore
+                  ip link set eth1 up";
+
+    for node in NODES {
+        cluster.on(node, script).expect(0);
+    }
+}
+
 pub fn apply(cluster: &Cluster, manifests: &str) {
     let script = format!("kubectl apply -f - << 'END'\n{manifests}END");
     cluster.shell(&cluster.directory, &script).expect(0);
@@ -54,14 +68,7 @@ async fn replaced(cluster: &Cluster, name: &str) -> Vec<String> {
 pub async fn each_multus_network_has_a_block_and_an_import_renumbers_nothing(replicas: &Replicas) {
     let cluster = &replicas.cluster;
     cluster.install_multus();
-    for node in NODES {
-        cluster
-            .on(
-                node,
-                "ip link add eth1 link pods up type macvlan mode bridge",
-            )
-            .expect(0);
-    }
+    add_second_interfaces(cluster);
     let joining = |name: &str| {
         let mut pod = cluster.in_networks("multus", pod(name, "", ""));
         pod["metadata"]["annotations"] = json!({"k8s.v1.cni.cncf.io/networks": "legacy"});

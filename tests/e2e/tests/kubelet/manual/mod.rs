@@ -20,6 +20,8 @@ use holdfast_e2e::manual::{Page, Terminal};
 use holdfast_test_support::{binary, run};
 use tempfile::TempDir;
 
+use crate::multus::add_second_interfaces;
+
 pub const CASES: &[Case<Reader>] = &[
     case!(the_quick_start),
     case!(async readme::three_commands_lead_from_its_install_to_its_egress_ip),
@@ -127,7 +129,7 @@ fn the_pages_on_multus_networks(reader: &Reader) {
     reader.run_on_all_nodes(&format!(
         "cp /run/networks/multus/pods.conflist {MULTUS_NETWORK}"
     ));
-    reader.run_on_all_nodes("ip link add eth1 link pods up type macvlan mode bridge");
+    add_second_interfaces(&reader.cluster);
 
     let mut terminal = reader.open_terminal();
     for page in [
