@@ -1,6 +1,6 @@
 apiVersion: v2
 name: holdfast
 description: Static IPs for StatefulSet Pods and highly available egress IPs
-version: 0.5.0
-appVersion: 0.5.0
+version: 0.6.0
+appVersion: 0.6.0
 kubeVersion: ">=1.31.0-0"

@@ -7,7 +7,7 @@ replicas: 3
 selfRepair: true
 # Upgrade even if that ends the Raft quorum. See docs/install.md#change-values.
 allowQuorumLoss: false
-image: docker.io/library/holdfast:0.5.0
+image: docker.io/library/holdfast:0.6.0
 crds:
   # Install and upgrade Holdfast's CRDs. The chart never changes Antrea's, and never deletes a CRD.
   install: true

@@ -81,7 +81,7 @@ layouts! {
     #[cfg(not(feature = "next-rules"))]
     PoolUse: 1;
     #[cfg(feature = "next-rules")]
-    PoolUse: 6, formerly 1 as PoolUse1;
+    PoolUse: 7, formerly 1 as PoolUse1;
     RetiredRow: 1;
     GrantRow: 1;
     CoolingRow: 1;
@@ -115,7 +115,7 @@ layouts! {
     FloatingRow: 5;
 }
 
-/// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 6.
+/// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 7.
 #[cfg(feature = "next-rules")]
 #[derive(Serialize, serde::Deserialize)]
 struct PoolUse1 {

@@ -1,4 +1,4 @@
-//! A mock cluster version 6 for the upgrade tests, with one new command and one new row layout.
+//! A mock cluster version 7 for the upgrade tests, with one new command and one new row layout.
 //!
 //! A build with the `next-rules` feature stands in for the next release. No other build includes
 //! this module.

@@ -22,12 +22,18 @@ use crate::entry::{Action, Command};
 use crate::outcome::Rejection;
 
 /// The highest cluster version that this build supports.
-pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 6 } else { 5 };
+pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 7 } else { 6 };
 
-/// With cluster version 6, a named owner's address comes from the last of the pools that it names,
+/// With cluster version 7, a named owner's address comes from the last of the pools that it names,
 /// instead of the first.
 #[cfg(feature = "next-rules")]
 pub fn last_pool_first(in_force: Rules) -> bool {
+    in_force >= 7
+}
+
+/// From cluster version 6 on, every leader knows that the lease of a floating IP may outlast that of
+/// its Node's egress IPs: `egress/FENCING.md`.
+pub fn leases_floating_ips_longer(in_force: Rules) -> bool {
     in_force >= 6
 }
 
@@ -220,7 +226,7 @@ impl Action {
             Action::Withhold(_) => ("Withhold", 4),
 
             #[cfg(feature = "next-rules")]
-            Action::Remark(_) => ("Remark", 6),
+            Action::Remark(_) => ("Remark", 7),
         }
     }
 }

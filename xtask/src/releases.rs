@@ -8,9 +8,9 @@ use xshell::{Shell, cmd};
 use crate::build;
 
 /// The commit of the last release.
-pub const LAST: &str = "dfcd73b";
+pub const LAST: &str = "35af071";
 /// The commits of the releases before it, separated by spaces.
-pub const OLDER: &str = "9183eb3 727ea03 9f02e8c";
+pub const OLDER: &str = "dfcd73b 9183eb3 727ea03 9f02e8c";
 
 /// Unpacks a release into a new directory, and returns a shell there.
 ///

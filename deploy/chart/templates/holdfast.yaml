@@ -5,7 +5,7 @@ A test checks that Helm and kustomize render the same objects.
 {{- $values := .Values }}
 {{- $namespace := .Release.Namespace }}
 {{- /* An earlier release may lack commands that the chart runs, and --reuse-values keeps the previous chart's default image. */ -}}
-{{- if regexMatch ":v?0[.][1234][.]0(@|$)" (required "image is missing: expected NAME:TAG" $values.image) }}
+{{- if regexMatch ":v?0[.][12345][.]0(@|$)" (required "image is missing: expected NAME:TAG" $values.image) }}
   {{- fail (printf "image is %s, but this chart needs a build of %s under a new tag: set image, or use --reset-then-reuse-values instead of --reuse-values" $values.image .Chart.AppVersion) }}
 {{- end }}
 {{- /* Helm removes a value that is set to null. */ -}}

@@ -72,15 +72,21 @@ impl Release {
         version: 3,
         tag: "0.3.0",
     };
-    pub const LAST: Release = Release {
+    pub const FOURTH: Release = Release {
         commit: "dfcd73b",
         version: 4,
         tag: "0.4.0",
     };
-    pub const ALL: [Release; 4] = [
+    pub const LAST: Release = Release {
+        commit: "35af071",
+        version: 5,
+        tag: "0.5.0",
+    };
+    pub const ALL: [Release; 5] = [
         Release::FIRST,
         Release::SECOND,
         Release::THIRD,
+        Release::FOURTH,
         Release::LAST,
     ];
 

@@ -35,6 +35,10 @@ fn main() -> ExitCode {
             &[case!(async the_third_release_on_local_storage)],
         ),
         Suite::new::<Site>(
+            "chart-fourth",
+            &[case!(async the_fourth_release_on_local_storage)],
+        ),
+        Suite::new::<Site>(
             "chart-last",
             &[case!(async the_last_release_on_local_storage)],
         ),
@@ -81,6 +85,14 @@ async fn the_third_release_on_local_storage(site: &Site) {
         &format!("--set storage.local.enabled=true {NETWORK}"),
     );
     site.upgrade_and_roll_back(Release::THIRD).await;
+}
+
+async fn the_fourth_release_on_local_storage(site: &Site) {
+    site.install(
+        Release::FOURTH,
+        &format!("--set storage.local.enabled=true {NETWORK}"),
+    );
+    site.upgrade_and_roll_back(Release::FOURTH).await;
 }
 
 async fn the_last_release_on_local_storage(site: &Site) {

@@ -74,7 +74,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: certs
-          image: holdfast:0.5.0
+          image: holdfast:0.6.0
           args:
             - certs
             - --secrets=$(POD_NAMESPACE)

@@ -22,7 +22,7 @@ const POD: Host = Host::Pod(NODE, 'b');
 const END_WINDOW: &str = "settings set --rules-hold 5";
 
 pub fn the_rollback_window_changes_no_traffic_and_an_event_says_how_to_end_it(lab: &mut Lab) {
-    found_with(lab, Release::LAST);
+    found_with(lab, Release::FOURTH);
     replace_replicas(lab, &binary());
     for node in NODES {
         replace_agent(lab, node, &binary());
@@ -46,7 +46,7 @@ pub fn the_rollback_window_changes_no_traffic_and_an_event_says_how_to_end_it(la
 }
 
 pub fn an_old_agent_is_reported_and_its_upgrade_brings_the_ip(lab: &mut Lab) {
-    replace_agent(lab, NODE, &Release::LAST.binary());
+    replace_agent(lab, NODE, &Release::FOURTH.binary());
     create_set(lab);
     start_ordinal(lab, POD);
 

@@ -30,11 +30,13 @@ const FREE_LEASE: [&str; 4] = [
 fn main() -> ExitCode {
     let gateway: &[Case<Lab>] = &[
         case!(the_last_release_works_in_every_mix),
+        case!(the_fourth_release_works_in_every_mix),
         case!(the_third_release_works_in_every_mix),
         case!(the_second_release_works_in_every_mix),
         case!(the_first_release_works_in_every_mix),
     ];
     let last: &[Case<Runtime>] = &[case!(async pods_of_the_last_release_keep_their_addresses)];
+    let fourth: &[Case<Runtime>] = &[case!(async pods_of_the_fourth_release_keep_their_addresses)];
     let third: &[Case<Runtime>] = &[case!(async pods_of_the_third_release_keep_their_addresses)];
     let second: &[Case<Runtime>] = &[case!(async pods_of_the_second_release_keep_their_addresses)];
     let first: &[Case<Runtime>] = &[case!(async pods_of_the_first_release_keep_their_addresses)];
@@ -46,10 +48,11 @@ fn main() -> ExitCode {
     lan::main(vec![
         Suite::new("gateway", gateway),
         Suite::new("last-ipam", last),
+        Suite::new("fourth-ipam", fourth),
         Suite::new("third-ipam", third),
         Suite::new("second-ipam", second),
         Suite::new("first-ipam", first),
-        Suite::new("last-nat", one_to_one).alone(),
+        Suite::new("fourth-nat", one_to_one).alone(),
     ])
 }
 
@@ -81,6 +84,10 @@ fn mixes(release: Release) -> impl Iterator<Item = (PathBuf, PathBuf)> {
 
 async fn pods_of_the_last_release_keep_their_addresses(runtime: &mut Runtime) {
     start_pods_in_every_mix(runtime, Release::LAST).await;
+}
+
+async fn pods_of_the_fourth_release_keep_their_addresses(runtime: &mut Runtime) {
+    start_pods_in_every_mix(runtime, Release::FOURTH).await;
 }
 
 async fn pods_of_the_third_release_keep_their_addresses(runtime: &mut Runtime) {
@@ -139,6 +146,11 @@ async fn start_pods_in_every_mix(runtime: &mut Runtime, release: Release) {
 fn the_last_release_works_in_every_mix(lab: &mut Lab) {
     keep_and_fail_over_in_every_mix(lab, Release::LAST);
     agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab, Release::LAST);
+}
+
+fn the_fourth_release_works_in_every_mix(lab: &mut Lab) {
+    keep_and_fail_over_in_every_mix(lab, Release::FOURTH);
+    agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab, Release::FOURTH);
 }
 
 fn the_third_release_works_in_every_mix(lab: &mut Lab) {
