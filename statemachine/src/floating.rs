@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::PodOwner;
+use crate::command::{Labels, PodOwner};
 use crate::row::Stamp;
 use crate::set_aside::PodIdentity;
 use crate::{Name, PoolId, Revision};
@@ -24,9 +24,9 @@ pub struct Float {
     pub pod: PodOwner,
     /// The ExternalIPPools.
     pub pools: Vec<Name>,
-    /// The addresses that a Pod without an ordinal requests.
+    /// The addresses that it requests. Below cluster version 6, a Pod with an ordinal requests none.
     pub addresses: Vec<IpAddr>,
-    /// The identity of such a Pod.
+    /// The identity of a Pod without an ordinal.
     pub identity: Option<PodIdentity>,
     /// `None` until it is scheduled.
     pub node: Option<Name>,
@@ -52,8 +52,10 @@ pub struct FloatingRow {
     pub sandbox: Option<Name>,
     /// When it was first recorded on that Node.
     pub placed: Stamp,
-    /// The revision of the last change.
+    /// The revision at which its Node, its sandbox or its Pod IPs last changed.
     pub changed: Revision,
+    /// The labels of its Namespace: R29.17. Empty until it is recorded at cluster version 6.
+    pub namespace_labels: Labels,
 }
 
 /// A floating IP whose Pod is scheduled.

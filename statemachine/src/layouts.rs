@@ -10,11 +10,13 @@
 //! A previous layout stays readable forever. It is also written while the cluster version is below
 //! the new one.
 
+use std::net::IpAddr;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::Rules;
 use crate::codec::{self, CodecError, Kind};
+use crate::command::Labels;
 use crate::row::{
     AdoptionRow, AgentRow, AllocationOrder, AttachmentRow, Clock, ConfirmedRow, CoolingRow,
     DisplacedRow, EgressRest, EgressRow, EgressSpread, FloatingRow, GrantRow, IdentityRow, LostRow,
@@ -24,7 +26,9 @@ use crate::row::{
 };
 use crate::session::{ExclusionRow, Liveness, Session};
 use crate::settings::Settings;
+use crate::stamp::Stamp;
 use crate::witness::Witnesses;
+use crate::{Name, Revision, Rules};
 
 /// The versioned encoding of a row type.
 pub(crate) trait Layouts: Serialize + DeserializeOwned {
@@ -40,7 +44,6 @@ pub(crate) trait Layouts: Serialize + DeserializeOwned {
     fn decode(frame: &[u8]) -> Result<Self, CodecError>;
 }
 
-#[cfg(any(test, feature = "next-rules"))]
 fn is_layout_introduced_by(since: &[Rules], version: u8, rules: Rules) -> bool {
     since.get(usize::from(version).wrapping_sub(1)) == Some(&rules)
 }
@@ -112,14 +115,55 @@ layouts! {
     RememberedRow: 5;
     DisplacedRow: 5;
     ConfirmedRow: 5;
-    FloatingRow: 5;
+    FloatingRow: 6, formerly 5 as FloatingRow1;
+}
+
+/// Version 1 of the layout of [`FloatingRow`], without the labels of the Namespace.
+#[derive(Serialize, serde::Deserialize)]
+struct FloatingRow1 {
+    namespace: Name,
+    name: Name,
+    node: Name,
+    pod_ips: Vec<IpAddr>,
+    sandbox: Option<Name>,
+    placed: Stamp,
+    changed: Revision,
+}
+
+impl From<&FloatingRow> for FloatingRow1 {
+    fn from(row: &FloatingRow) -> FloatingRow1 {
+        FloatingRow1 {
+            namespace: row.namespace.clone(),
+            name: row.name.clone(),
+            node: row.node.clone(),
+            pod_ips: row.pod_ips.clone(),
+            sandbox: row.sandbox.clone(),
+            placed: row.placed,
+            changed: row.changed,
+        }
+    }
+}
+
+impl From<FloatingRow1> for FloatingRow {
+    fn from(row: FloatingRow1) -> FloatingRow {
+        FloatingRow {
+            namespace: row.namespace,
+            name: row.name,
+            node: row.node,
+            pod_ips: row.pod_ips,
+            sandbox: row.sandbox,
+            placed: row.placed,
+            changed: row.changed,
+            namespace_labels: Labels::new(),
+        }
+    }
 }
 
 /// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 7.
 #[cfg(feature = "next-rules")]
 #[derive(Serialize, serde::Deserialize)]
 struct PoolUse1 {
-    stamp: crate::stamp::Stamp,
+    stamp: Stamp,
 }
 
 #[cfg(feature = "next-rules")]

@@ -37,6 +37,17 @@ pub fn leases_floating_ips_longer(in_force: Rules) -> bool {
     in_force >= 6
 }
 
+/// From cluster version 6 on, the ledger stores which floating IPs each Pod has, and allocates them
+/// from pools that select its Node: R29.10 to R29.15.
+pub(crate) fn pins_floating_ips(in_force: Rules) -> bool {
+    in_force >= 6
+}
+
+/// From cluster version 6 on, a floating pool inherits the addresses of a deleted pool: R29.16.
+pub(crate) fn inherits_deleted_pools(in_force: Rules) -> bool {
+    in_force >= 6
+}
+
 /// From cluster version 5 on, the ledger knows whose a free address was, why it is set aside, and
 /// whether its owner has used it: `spec/28-allocation-order.md`, R27.16, R25.18.
 pub fn remembers_owners(in_force: Rules) -> bool {

@@ -131,17 +131,18 @@ impl Changes {
                 }
                 _ => {}
             },
+            // An address whose pool is inherited keeps its holder.
             Event::Transferred {
                 address,
                 pool,
+                from,
                 to:
-                    Holder::Ordinal {
+                    to @ Holder::Ordinal {
                         id,
                         ordinal,
                         former,
                     },
-                ..
-            } => {
+            } if from != to => {
                 let set = self.set_changes_mut(id);
                 let list = if *former {
                     &mut set.superseded

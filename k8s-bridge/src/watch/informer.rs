@@ -248,18 +248,17 @@ impl Informer {
         if key.kind != Kind::Namespace {
             return self.queues.reconcile.add(key);
         }
-        // The annotations of a Namespace may name pools for everything in it. Few changes are of
-        // annotations.
+        // The annotations of a Namespace may name pools for everything in it, and pools may select
+        // it by its labels.
         let now = self.objects.cache.get(&key);
-        let affected: &[Kind] =
-            if namespace_annotations(before) != namespace_annotations(now.as_deref()) {
-                &[Kind::Pod, Kind::StatefulSet, Kind::IpamClaim]
-            } else if namespace_labels(before) != namespace_labels(now.as_deref()) {
-                // Pools may select the Namespace by its labels.
-                &[Kind::StatefulSet, Kind::IpamClaim]
-            } else {
-                &[]
-            };
+        let affected: &[Kind] = if namespace_annotations(before)
+            != namespace_annotations(now.as_deref())
+            || namespace_labels(before) != namespace_labels(now.as_deref())
+        {
+            &[Kind::Pod, Kind::StatefulSet, Kind::IpamClaim]
+        } else {
+            &[]
+        };
         for kind in affected {
             self.queues
                 .reconcile

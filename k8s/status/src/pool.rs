@@ -11,7 +11,7 @@ use holdfast_statemachine::command::{Operator, PutPool, RangeSpec, Selector, Sub
 use holdfast_statemachine::ledger::Usage;
 use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::row::{GrantRow, Holder, PodRef, PoolRow, Stamp};
-use holdfast_statemachine::{Ledger, PoolId, Range};
+use holdfast_statemachine::{Ledger, PoolId, PoolKind, Range, Waiting};
 
 use super::shape::{
     Condition, ExternalIpPoolStatus, Holdfast, IpAddressState, IpPoolStatus, Owner, PodOwner,
@@ -271,14 +271,30 @@ fn build_conditions(ledger: &Ledger, id: &PoolId, row: &PoolRow, usage: Usage) -
             };
             // The recorded reason is from the last attempt. The condition gives the current one.
             let waiting = ledger.pool_waiting(id).unwrap_or_else(|| recorded.clone());
+            let remedy = suggest_inheritance(ledger, id, &waiting);
             Condition::new(
                 ConditionType::Ready,
                 false,
                 row.stamp.at,
                 (&waiting).into(),
-                format!("waiting: {waiting}{kept}"),
+                format!("waiting: {waiting}{remedy}{kept}"),
             )
         }
     };
     vec![exhausted, ready]
+}
+
+/// The way out for a pool that overlaps with a deleted one, if it could inherit from that: R29.16.
+fn suggest_inheritance(ledger: &Ledger, id: &PoolId, waiting: &Waiting) -> &'static str {
+    let Waiting::PoolOverlap { with, .. } = waiting else {
+        return "";
+    };
+
+    let are_external = id.kind == PoolKind::ExternalIpPool && with.kind == id.kind;
+    if are_external && !ledger.tables().pools().contains_key(with) {
+        "; that pool is deleted, but its IPs are still held: from cluster version 6, a floating pool \
+         inherits them if it admits the Namespaces of all their holders"
+    } else {
+        ""
+    }
 }

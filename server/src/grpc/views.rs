@@ -170,6 +170,7 @@ pub fn encode_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> 
         Holder::Pod { pod, .. } => Some(&pod.uid),
         _ => bound
             .as_ref()
+            .filter(|_| row.holder.is_floating() && ledger.pod_using(address).is_some())
             .and_then(|ordinal| Some(&ordinal.pod.as_ref()?.pod.uid)),
     };
     let floating = uid

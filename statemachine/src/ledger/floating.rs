@@ -4,16 +4,17 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use super::Ledger;
+use super::derived::bindings::Ordinal;
 use super::grants::{check_pod, check_request_limits};
 use super::nodes::check_node_name;
 use super::rejections::malformed;
 use super::retained_pods::check_identity;
-use super::returning::Claimant;
-use super::tenants::Tenant;
-use crate::command::{ObjectId, Owner, PodOwner, ReserveSpec, StatefulSetId};
-use crate::floating::{Float, FloatingIp, FloatingRow, LABEL, Obstacle, PER_NODE_MAX};
+use crate::command::{Labels, ObjectId, ReserveSpec, StatefulSetId};
+use crate::floating::{Float, FloatingIp, FloatingRow, Obstacle, PER_NODE_MAX};
 use crate::row::Holder;
-use crate::{Barred, Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source, Waiting};
+use crate::{
+    Barred, Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source, Waiting, rules,
+};
 
 /// Rejects a command that is malformed, whatever the ledger holds: R29.3.
 fn check_float(float: &Float) -> Result<(), Rejection> {
@@ -49,7 +50,7 @@ impl Ledger {
             .is_some_and(|options| options.is_floating)
     }
 
-    fn find_closed_pool(&self, pools: &[PoolId]) -> Option<Barred> {
+    pub(super) fn find_closed_pool(&self, pools: &[PoolId]) -> Option<Barred> {
         let pool = pools
             .iter()
             .find(|pool| pool.kind == PoolKind::ExternalIpPool && !self.is_floating_pool(pool))?;
@@ -96,91 +97,55 @@ impl Ledger {
                     "that of the Pod's other bindings",
                 ));
             }
-            None => self.allocate_floating_ips(source, float)?,
+            None if self.pins_floating_ips() => {}
+            None => self.allocate_floating_ips(source, float, &float.pools, &float.addresses)?,
         }
-        if let Some(node) = &float.node {
+        if self.pins_floating_ips() {
+            self.complete_floating_ips(source, float)?;
+        }
+
+        if let Some(node) = &float.node
+            && self.is_floating_pod(&pod.namespace, &pod.name, &pod.uid)
+        {
             self.record_floating_pod(float, node);
         }
         Ok(Outcome::default())
     }
 
-    /// Allocates floating IPs directly to a Pod without an ordinal: R29.5.
-    fn allocate_floating_ips(&mut self, source: &Source, float: &Float) -> Result<(), Rejection> {
-        let pools = self.resolve_pools(PoolKind::ExternalIpPool, &float.pools)?;
-        if let Some(barred) = self.find_closed_pool(&pools) {
-            return Err(Rejection::Barred(barred));
-        }
-
-        // An address that seems free during an adoption may be in use: R16.7.
-        let is_requested = |pool: &PoolId| {
-            let family = self.family_of(pool);
-            float
-                .addresses
-                .iter()
-                .any(|address| Some(Family::of(*address)) == family)
-        };
-        if self.is_adopting() && !pools.iter().all(is_requested) {
-            return Err(Rejection::NotAdopted);
-        }
-
-        // The bridge releases the Pod that has ended, and only then.
-        let pod = float.pod.to_pod_ref();
-        let identity = float.identity.as_ref();
-        let namesake = self
-            .pod_grants(&pod.namespace, &pod.name)
-            .into_iter()
-            .find_map(|(_, row)| match row.holder {
-                Holder::Pod { pod: other, .. } if other.uid != pod.uid => Some(other),
-                _ => None,
-            });
-        if let Some(other) = namesake.or_else(|| self.find_other_pod_with_identity(&pod, identity?))
-        {
-            return Err(Rejection::OtherPod { pod: other });
-        }
-
-        let owner = Owner::Pod(PodOwner {
-            interface: Some(LABEL.into()),
-            ..float.pod.clone()
-        });
-        let claimant = Claimant {
-            holder: &owner.holder(source),
-            tenant: Tenant::from_owner(&owner),
-            identity: identity.map(|identity| &identity.name),
-        };
-        self.allocate_for_new_owner(claimant, &pools, &float.addresses)?;
-        self.set_identity(&pod, identity);
-        Ok(())
-    }
-
-    /// Records a Pod's Node, sandbox and Pod IPs, if any of them has changed: R29.6.
+    /// Records a Pod's Node, sandbox, Pod IPs and Namespace labels, if any has changed: R29.6.
     fn record_floating_pod(&mut self, float: &Float, node: &Name) {
-        let PodOwner {
-            namespace,
-            name,
-            uid,
-            ..
-        } = float.pod.clone();
-        let old = self
-            .tables()
-            .floating()
-            .get(&uid)
-            .filter(|row| row.node == *node);
-        if old.is_some_and(|row| row.pod_ips == float.pod_ips && row.sandbox == float.sandbox) {
+        let pod = &float.pod;
+        let namespace_labels = if rules::inherits_deleted_pools(self.now.rules) {
+            pod.namespace_labels.clone()
+        } else {
+            Labels::new()
+        };
+
+        let old = self.tables().floating().get(&pod.uid);
+        let on_node = old.filter(|row| row.node == *node);
+        let in_sandbox =
+            on_node.filter(|row| row.pod_ips == float.pod_ips && row.sandbox == float.sandbox);
+        if in_sandbox.is_some_and(|row| row.namespace_labels == namespace_labels) {
             return;
         }
 
-        let placed = old.map(|row| row.placed);
-        let stamp = self.emit(Event::Put(ObjectId::Pod(namespace.clone(), name.clone())));
+        let placed = on_node.map(|row| row.placed);
+        let changed = in_sandbox.map(|row| row.changed);
+        let stamp = self.emit(Event::Put(ObjectId::Pod(
+            pod.namespace.clone(),
+            pod.name.clone(),
+        )));
         self.put(
-            uid,
+            pod.uid.clone(),
             FloatingRow {
-                namespace,
-                name,
+                namespace: pod.namespace.clone(),
+                name: pod.name.clone(),
                 node: node.clone(),
                 pod_ips: float.pod_ips.clone(),
                 sandbox: float.sandbox.clone(),
                 placed: placed.unwrap_or(stamp),
-                changed: stamp.revision,
+                changed: changed.unwrap_or(stamp.revision),
+                namespace_labels,
             },
         );
     }
@@ -199,25 +164,34 @@ impl Ledger {
 
     /// Whether a Pod has floating IPs, or is bound to an ordinal that waits for them.
     pub fn is_floating_pod(&self, namespace: &Name, name: &Name, uid: &Name) -> bool {
-        self.bindings_of(uid)
-            .iter()
-            .any(|((id, _), _)| id.is_floating())
+        self.find_floating_binding(uid).is_some()
             || !self.list_floating_ips_of(namespace, name, uid).is_empty()
+    }
+
+    pub(super) fn find_floating_binding(&self, uid: &Name) -> Option<Ordinal> {
+        let mut all = self.bindings_of(uid).into_iter().map(|(at, _)| at);
+        all.find(|(id, _)| id.is_floating())
     }
 
     /// A Pod's floating IPs, IPv4 first.
     pub fn list_floating_ips_of(&self, namespace: &Name, name: &Name, uid: &Name) -> Vec<IpAddr> {
-        if let Some(((id, ordinal), _)) = self
-            .bindings_of(uid)
-            .iter()
-            .find(|((id, _), _)| id.is_floating())
-        {
-            return Family::ALL
-                .into_iter()
-                .filter_map(|family| self.address_used_by_pod(id, *ordinal, family))
-                .collect();
-        }
+        let mut direct = self.list_direct_floating_ips(namespace, name, uid);
+        let Some((id, ordinal)) = self.find_floating_binding(uid) else {
+            return direct;
+        };
 
+        // A Pod keeps what it had before a StatefulSet adopted it: R29.10.
+        if !self.pins_floating_ips() {
+            direct.clear();
+        }
+        let find_address = |family| {
+            self.address_used_by_pod(&id, ordinal, family)
+                .or_else(|| direct.iter().copied().find(|it| Family::of(*it) == family))
+        };
+        Family::ALL.into_iter().filter_map(find_address).collect()
+    }
+
+    fn list_direct_floating_ips(&self, namespace: &Name, name: &Name, uid: &Name) -> Vec<IpAddr> {
         let own = self
             .pod_grants(namespace, name)
             .into_iter()

@@ -73,11 +73,17 @@ impl Ledger {
 
     pub(super) fn transfer_address(&mut self, address: IpAddr, to: Holder) {
         let Some(GrantRow {
-            pool, holder: from, ..
+            pool,
+            holder: from,
+            stamp: granted,
         }) = self.tables().grants().get(&address)
         else {
             return;
         };
+
+        // A new epoch would interrupt a floating IP that stays with its Pod: R29.9.
+        let keeps_stamp = from.is_floating() && self.pins_floating_ips();
+
         self.remove::<IdentityRow>(&address);
         let stamp = self.emit(Event::Transferred {
             address,
@@ -91,7 +97,7 @@ impl Ledger {
             GrantRow {
                 pool,
                 holder: to,
-                stamp,
+                stamp: if keeps_stamp { granted } else { stamp },
             },
         );
     }

@@ -6,9 +6,9 @@
 //! - commands: `pools`, `reservations`, `release`, `grants`, `pods`, `lost`, `egresses`, `nodes`,
 //!   `settings`, `sweep`, `observe`, `adopt`, `agents`, `attachments`, `networks`, `sessions`,
 //!   `witnesses`, `exclusions`, `withheld`, `running`, `address_conflict`, `ipam_claims`,
-//!   `set_aside`, `records`, `retained_pods`, `reported`;
-//! - reconciliation: `work` applies what `plan` and `retention` decide, and `waiting` retries
-//!   pending requests;
+//!   `set_aside`, `records`, `retained_pods`, `reported`, `floating`, `floating_allocation`;
+//! - reconciliation: `work` applies what `plan` and `retention` decide, `waiting` retries pending
+//!   requests, and `inheritance` passes a deleted pool's addresses to its successor;
 //! - allocation: `tenants` filters the pools, `returning` and `search` find addresses, `holding`
 //!   allocates and releases them, and `remembered` knows whose they were;
 //! - rows: `state` writes them, updates the `derived` indexes, and can roll both back;
@@ -24,9 +24,11 @@ mod derived;
 mod egresses;
 mod exclusions;
 mod floating;
+mod floating_allocation;
 mod grants;
 mod holding;
 mod identities;
+mod inheritance;
 mod ipam_claims;
 mod lost;
 mod networks;

@@ -9,7 +9,7 @@ use crate::holder::Holder;
 use crate::mode::Mode;
 use crate::object::{Source, StatefulSetId};
 use crate::outcome::Rejection;
-use crate::row::BoundPod;
+use crate::row::{BoundPod, RunningRow};
 use crate::{Family, Name, rules};
 
 /// The interface on which container runtimes set up the default network.
@@ -140,7 +140,8 @@ impl Ledger {
         } else {
             Vec::new()
         };
-        let mut has_taken = false;
+
+        let mut taken = Vec::new();
         for family in Family::ALL {
             let candidates = held.iter().filter_map(|(address, row)| {
                 let Holder::Pod {
@@ -177,9 +178,23 @@ impl Ledger {
                         former: false,
                     },
                 );
-                has_taken = true;
+                taken.push(address);
             }
         }
+
+        // This comes first, because the reconcile releases what no Pod is known to use: R29.10.
+        let has_taken = !taken.is_empty();
+        if has_taken && id.is_floating() && self.pins_floating_ips() {
+            let uid = pod.uid.clone();
+            self.put(
+                at.clone(),
+                RunningRow {
+                    uid,
+                    addresses: taken,
+                },
+            );
+        }
+
         self.bind_pod(source, pod, id, ordinal, pools)?;
         if has_taken
             && self

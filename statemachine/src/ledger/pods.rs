@@ -177,6 +177,12 @@ impl Ledger {
         {
             return Some(*address);
         }
+
+        // The rest is a guess, which must not decide a Pod's NAT: R29.10.
+        if id.is_floating() && self.pins_floating_ips() {
+            return None;
+        }
+
         let names = |address: &IpAddr| {
             self.tables()
                 .grants()

@@ -378,7 +378,7 @@ impl Ledger {
 
     /// Adds the ranges `more` to the retired row of a pool, and takes those that are in effect out
     /// of it: R3.15, R3.16.
-    fn update_retired_ranges(
+    pub(super) fn update_retired_ranges(
         &mut self,
         pool: &PoolId,
         more: &[Range],
@@ -494,7 +494,7 @@ impl Ledger {
     }
 }
 
-fn intersect_ranges(ranges: &[Range], others: &[Range]) -> Vec<Range> {
+pub(super) fn intersect_ranges(ranges: &[Range], others: &[Range]) -> Vec<Range> {
     ranges
         .iter()
         .flat_map(|range| others.iter().filter_map(|other| range.intersection(*other)))

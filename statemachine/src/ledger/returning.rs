@@ -113,6 +113,9 @@ impl Ledger {
                     name: identity.clone(),
                 })
             }
+            (Holder::Ordinal { id, ordinal, .. }, _) => {
+                return self.has_displaced_ordinal(id, &[*ordinal], pools);
+            }
             (Holder::Egress { .. }, _) => false,
             _ => return false,
         };
@@ -427,7 +430,8 @@ impl Ledger {
             self.list_candidates_for_pod(pod, identity)
         } else {
             let mut all = self.list_set_aside_for(&OwnerKey::from_holder(holder));
-            all.extend(self.list_remembered_for(locate_owner(holder).0, 0..=0));
+            let (name, ordinal) = locate_owner(holder);
+            all.extend(self.list_remembered_for(name, ordinal..=ordinal));
             all
         };
         all.retain(|candidate| candidate.owner.is_succeeded_by(holder, identity));

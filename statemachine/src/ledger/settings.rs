@@ -80,6 +80,10 @@ impl Ledger {
                     in_force: from,
                 });
             }
+
+            if crate::rules::pins_floating_ips(to) && !self.pins_floating_ips() {
+                self.pin_derived_floating_ips();
+            }
             self.emit(Event::Rules { from, to });
             self.now.rules = to;
             // The indexes must see the new cluster version before the next command, not only at the

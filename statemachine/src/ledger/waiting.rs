@@ -11,6 +11,11 @@ impl Ledger {
     pub(super) fn retry_next_waiter(&mut self) -> bool {
         let mut together = ReadyPools::new();
         if self.waiters().should_recheck_pools() {
+            if let Some(inheritance) = self.find_inheritance() {
+                self.inherit_addresses(&inheritance);
+                return true;
+            }
+
             let (found, kept_by) = self.evaluate_waiting_pools();
             if found.is_empty() {
                 self.state.waiters_mut().watch_pools(kept_by);
@@ -152,7 +157,9 @@ impl Ledger {
         !self.derived().pending.is_empty()
             || !self.derived().pool_works.is_empty()
             || (!self.is_adopting()
-                && (self.waiters().all().any(waits) || !self.evaluate_waiting_pools().0.is_empty()))
+                && (self.waiters().all().any(waits)
+                    || self.find_inheritance().is_some()
+                    || !self.evaluate_waiting_pools().0.is_empty()))
     }
 
     /// Waiters that could be met. There are none between entries, unless the last entry left work.
@@ -176,6 +183,10 @@ impl Ledger {
                 .map(|(since, pool, _)| {
                     format!("{pool}, waiting since revision {since}, can take effect")
                 }),
+        );
+        unmet.extend(
+            self.find_inheritance()
+                .map(|due| format!("{} can inherit a deleted pool", due.heir)),
         );
         unmet
     }

@@ -20,7 +20,7 @@ use proptest::test_runner::{TestCaseError, TestRunner};
 use crate::invariants;
 use crate::machine::Machine;
 use crate::model::Model;
-use crate::strategy::{Step, command, entries, history, resolved, reuse_last};
+use crate::strategy::{Step, command, entries, floating_lifecycle, history, resolved, reuse_last};
 
 /// A rejection without the texts that only the ledger gives.
 fn plain(outcome: &Result<Outcome, Rejection>) -> Result<Outcome, Rejection> {
@@ -96,6 +96,46 @@ fn agree(steps: &[Step]) -> Result<(), TestCaseError> {
         invariants::hold(&before, &ledger.rows(), &entry, &changes, model.is_spent())?;
         is_sound(&ledger, &entry)?;
         says_when_to_go_on(&ledger, &model, &entry)?;
+    }
+    Ok(())
+}
+
+/// From the raise to cluster version 6 on, a Pod keeps its floating IPs and their epochs for as
+/// long as it stays on its Node. Only an adoption may correct them: R29.9, R29.10, R29.15.
+fn keep_floating_ips(steps: &[Step]) -> Result<(), TestCaseError> {
+    let list = |ledger: &Ledger| -> Vec<_> {
+        let all = ledger.list_floating_ips().into_iter();
+        all.map(|ip| {
+            (
+                ip.uid.clone(),
+                ip.pod.node.clone(),
+                ip.address,
+                ip.placed.revision,
+            )
+        })
+        .collect()
+    };
+
+    let mut ledger = Ledger::empty();
+    for entry in entries(steps) {
+        let before = list(&ledger);
+        ledger.apply(&entry);
+
+        let tables = ledger.tables();
+        if tables.clock().rules < 6 || tables.adoption().is_some_and(|row| !row.complete) {
+            continue;
+        }
+        let after = list(&ledger);
+        for ip in before {
+            let stays = tables
+                .floating()
+                .get(&ip.0)
+                .is_some_and(|pod| pod.node == ip.1);
+            prop_assert!(
+                !stays || after.contains(&ip),
+                "{ip:?} is not in {after:?} after {entry:#?}"
+            );
+        }
     }
     Ok(())
 }
@@ -485,6 +525,16 @@ proptest! {
     #[test]
     fn entries_of_several_commands_agree_with_the_model(steps in history(5)) {
         agree(&steps)?;
+    }
+
+    #[test]
+    fn floating_ips_agree_with_the_model(steps in floating_lifecycle()) {
+        agree(&steps)?;
+    }
+
+    #[test]
+    fn no_command_changes_the_floating_ip_of_a_pod(steps in floating_lifecycle()) {
+        keep_floating_ips(&steps)?;
     }
 
     #[test]

@@ -22,6 +22,7 @@ use proptest::sample::select;
 
 mod attachments;
 mod conflicts;
+mod floating;
 mod loss;
 mod order;
 mod returning;
@@ -30,6 +31,7 @@ mod stories;
 mod tenants;
 mod zones;
 
+pub use floating::floating_lifecycle;
 pub use order::reuse_last;
 
 use attachments::{of_agent, sandboxes};
@@ -268,7 +270,7 @@ fn action() -> BoxedStrategy<Action> {
         1 => mode().prop_map(|mode| Action::Adopt(Adopt::Begin { mode })),
         4 => held(),
         2 => Just(Action::Adopt(Adopt::End)),
-        1 => (0..6_u32).prop_map(|to| Action::RaiseRules(RaiseRules { to })),
+        1 => (0..7_u32).prop_map(|to| Action::RaiseRules(RaiseRules { to })),
         4 => lose_pod(),
         4 => of_agent(),
         1 => put_sessions(),

@@ -30,7 +30,32 @@ macro_rules! nothing_is_derived_from {
     )* };
 }
 
-nothing_is_derived_from!(PoolUse, EgressRest, RunningRow, ConfirmedRow, FloatingRow);
+nothing_is_derived_from!(PoolUse, EgressRest, RunningRow, ConfirmedRow);
+
+/// The labels of its Namespace decide whether a pool inherits its addresses: R29.17.
+impl Derive for FloatingRow {
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        _: &Name,
+        old: Option<&Self>,
+        new: Option<&Self>,
+    ) {
+        if old.map(|row| &row.namespace_labels) != new.map(|row| &row.namespace_labels) {
+            derived.requeue_heirs(tables);
+        }
+    }
+}
+
+impl Derived {
+    /// Has the waiting pools checked again, if there is anything to inherit: R29.16.
+    pub(super) fn requeue_heirs(&mut self, tables: &Tables) {
+        let mut retired = tables.retired().keys();
+        if retired.any(|pool| pool.kind == PoolKind::ExternalIpPool) {
+            self.waiters.on_pools_changed();
+        }
+    }
+}
 
 /// The order decides whether a waiter gets back an address that a Service names: R25.17.
 impl Derive for AllocationOrder {
@@ -165,7 +190,7 @@ fn leaving_ranges(tables: &Tables, row: &PoolRow) -> Vec<crate::Range> {
 impl Derive for RetiredRow {
     fn update_indexes(
         derived: &mut Derived,
-        _: &Tables,
+        tables: &Tables,
         pool: &PoolId,
         old: Option<&RetiredRow>,
         new: Option<&RetiredRow>,
@@ -178,6 +203,9 @@ impl Derive for RetiredRow {
             derived.spaces.set_retired(pool, &before, &now);
             derived.waiters.on_pools_changed();
         }
+
+        // A holder that no successor admits may have left.
+        derived.requeue_heirs(tables);
     }
 }
 
@@ -430,6 +458,7 @@ impl Derive for ReservationRow {
             let before = before.as_ref().map(|spec| (user(), spec.pools.iter()));
             let now = now.as_ref().map(|spec| (user(), spec.pools.iter()));
             derived.pool_users.update_user(id.pool_kind(), before, now);
+            derived.requeue_heirs(tables);
         }
 
         let is_to_plan = |row: Option<&ReservationRow>| {

@@ -23,6 +23,7 @@ impl Derive for Clock {
     ) {
         if old.map(|clock| clock.rules) != new.map(|clock| clock.rules) {
             derived.update_all_withheld(tables);
+            derived.requeue_heirs(tables);
             derived
                 .scheduler
                 .set_prefers_zoned_nodes(rules::prefers_zoned_nodes(tables.clock().rules));

@@ -120,6 +120,11 @@ impl Model {
             self.continue_pool_work(&id);
             return true;
         }
+        let waiters = self.waiters();
+        let inherits = |(_, object, _)| matches!(object, ObjectId::Pool(id) if self.inherit(&id));
+        if waiters.into_iter().any(inherits) {
+            return true;
+        }
         !self.adopting()
             && self
                 .waiters()

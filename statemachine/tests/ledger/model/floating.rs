@@ -1,14 +1,18 @@
 //! `spec/29-floating-ips.md`.
 
-use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, StatefulSetId};
 use holdfast_statemachine::floating::Float;
-use holdfast_statemachine::row::Holder;
+use holdfast_statemachine::row::{Holder, RunningRow};
 use holdfast_statemachine::{
     Barred, Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source,
 };
 
 use super::node::unknown;
 use super::outcome::malformed;
+use super::reservation::pod_ref;
 use super::{Model, Verdict};
 use crate::fixture::external;
 
@@ -44,7 +48,7 @@ impl Model {
             return Err(malformed("pools"));
         }
 
-        let mut grant = Grant {
+        let grant = Grant {
             owner: Owner::Pod(pod.clone()),
             kind: PoolKind::ExternalIpPool,
             pools: float.pools.clone(),
@@ -52,47 +56,226 @@ impl Model {
         };
         if pod.ordinal.is_some() {
             self.grant(source, &grant)?;
-        } else if !self.floats(&pod.uid) {
-            grant.owner = Owner::Pod(PodOwner {
-                interface: Some("floating_ip".into()),
-                ..pod.clone()
-            });
-            grant.addresses.clone_from(&float.addresses);
-            self.float_alone(source, float, &grant)?;
+            if !self.floats(&pod.uid) {
+                return Err(malformed("ordinal"));
+            }
         }
-        if !self.floats(&pod.uid) {
-            return Err(malformed("ordinal"));
+        if self.clock.rules >= 6 {
+            self.float_for_life(source, float)?;
+        } else if !self.floats(&pod.uid) {
+            self.allocate_floating(source, float)?;
         }
 
-        let mut row = self.floating.get(&pod.uid).cloned().unwrap_or_default();
-        if let Some(node) = float.node.clone().filter(|node| {
-            (node, &float.pod_ips, &float.sandbox) != (&row.node, &row.pod_ips, &row.sandbox)
-        }) {
-            let stamp = self.emit(Event::Put(ObjectId::Pod(
-                pod.namespace.clone(),
-                pod.name.clone(),
-            )));
-            row.namespace = pod.namespace.clone();
-            row.name = pod.name.clone();
-            row.pod_ips.clone_from(&float.pod_ips);
-            row.sandbox.clone_from(&float.sandbox);
-            row.changed = self.clock.revision;
-            if std::mem::replace(&mut row.node, node) != row.node {
-                row.placed = stamp;
-            }
-            self.floating.insert(pod.uid.clone(), row);
+        if let Some(node) = float.node.as_ref().filter(|_| self.floats(&pod.uid)) {
+            self.locate(float, node);
         }
         Ok(Outcome::default())
     }
 
-    /// R29.5
-    fn float_alone(
-        &mut self,
-        source: &Source,
-        float: &Float,
-        grant: &Grant,
-    ) -> Result<(), Rejection> {
-        let pools: Vec<PoolId> = float.pools.iter().map(|name| external(name)).collect();
+    /// R29.6
+    fn locate(&mut self, float: &Float, node: &Name) {
+        let pod = &float.pod;
+        let old = self.floating.get(&pod.uid).cloned().unwrap_or_default();
+        let mut row = old.clone();
+        row.namespace = pod.namespace.clone();
+        row.name = pod.name.clone();
+        row.node = node.clone();
+        row.pod_ips.clone_from(&float.pod_ips);
+        row.sandbox.clone_from(&float.sandbox);
+        if row != old {
+            row.changed = self.clock.revision + 1;
+        }
+        if self.clock.rules >= 6 {
+            row.namespace_labels.clone_from(&pod.namespace_labels);
+        }
+
+        if row != old {
+            let stamp = self.emit(Event::Put(ObjectId::Pod(
+                pod.namespace.clone(),
+                pod.name.clone(),
+            )));
+            if row.node != old.node {
+                row.placed = stamp;
+            }
+            self.floating.insert(pod.uid.clone(), row);
+        }
+    }
+
+    fn floating_ordinal(&self, uid: &Name) -> Option<(StatefulSetId, u32)> {
+        let all = self.all_bound_where(|bound| bound.pod.uid == *uid);
+        all.into_iter().find(|(id, _)| id.is_floating())
+    }
+
+    /// R29.10
+    fn floating_ip(&self, uid: &Name, family: Family) -> Option<IpAddr> {
+        let direct = self.grants.iter().find(|(address, row)| {
+            Family::of(**address) == family
+                && row.holder.is_floating()
+                && matches!(&row.holder, Holder::Pod { pod, .. } if pod.uid == *uid)
+        });
+        self.floating_ordinal(uid)
+            .and_then(|(id, ordinal)| self.pod_uses(&id, ordinal, family))
+            .or(direct.map(|(address, _)| *address))
+    }
+
+    fn has_floating_ip(&self, uid: &Name) -> bool {
+        Family::ALL
+            .into_iter()
+            .any(|family| self.floating_ip(uid, family).is_some())
+    }
+
+    /// R29.10
+    pub(super) fn pin_silently(&mut self, at: (StatefulSetId, u32), uid: &Name, address: IpAddr) {
+        let old = self.running.remove(&at).filter(|row| row.uid == *uid);
+        let mut addresses = old.map(|row| row.addresses).unwrap_or_default();
+        addresses.retain(|other| Family::of(*other) != Family::of(address));
+        addresses.push(address);
+        addresses.sort_unstable();
+        self.running.insert(
+            at,
+            RunningRow {
+                uid: uid.clone(),
+                addresses,
+            },
+        );
+    }
+
+    fn pin_to_pod(&mut self, pod: &PodOwner, addresses: &[IpAddr]) {
+        let Some(at) = self
+            .floating_ordinal(&pod.uid)
+            .filter(|_| !addresses.is_empty())
+        else {
+            return;
+        };
+        for address in addresses {
+            self.pin_silently(at.clone(), &pod.uid, *address);
+        }
+        self.emit(Event::Running {
+            addresses: self.running[&at].addresses.clone(),
+            id: at.0,
+            ordinal: at.1,
+            pod: pod_ref(pod),
+        });
+    }
+
+    /// R29.15
+    pub(super) fn pin_all(&mut self) {
+        for (at, row) in self.ordinals.clone() {
+            for family in Family::ALL.into_iter().filter(|_| at.0.is_floating()) {
+                if let Some((bound, address)) =
+                    row.pod.as_ref().zip(self.pod_uses(&at.0, at.1, family))
+                {
+                    self.pin_silently(at.clone(), &bound.pod.uid, address);
+                }
+            }
+        }
+    }
+
+    /// R29.10 to R29.14
+    fn float_for_life(&mut self, source: &Source, float: &Float) -> Result<(), Rejection> {
+        let uid = &float.pod.uid;
+        let at = self.floating_ordinal(uid);
+        let spec = at.as_ref().and_then(|(id, ordinal)| {
+            let spec = self.reservations[id].spec.clone()?;
+            let is_same = Self::is_wanted(Some(&spec), *ordinal) && spec.pools == float.pools;
+            (is_same && !self.adopting()).then_some((spec, *ordinal))
+        });
+        let pinned = at.as_ref().and_then(|at| self.running.get(at));
+        let mut requests = [
+            pinned.map(|row| row.addresses.clone()).unwrap_or_default(),
+            float.addresses.clone(),
+        ];
+        if self.adopting() {
+            requests.reverse();
+        }
+
+        let mut reserved = Vec::new();
+        let mut rest = float.clone();
+        rest.pools.clear();
+        rest.addresses.clear();
+        for family in Family::ALL {
+            let asked = requests
+                .concat()
+                .into_iter()
+                .find(|it| Family::of(*it) == family);
+            let overrides = self.adopting() && at.is_some() && asked.is_some();
+            let held = self.floating_ip(uid, family);
+            if held.is_some() && (held == asked || !overrides) {
+                continue;
+            }
+
+            let mut pools = float.pools.clone();
+            pools.retain(|name| {
+                self.pools.contains_key(&external(name)) && self.family(&external(name)) == family
+            });
+            let find_giver = |address| {
+                pools
+                    .iter()
+                    .find(|name| self.gives(&external(name), address))
+            };
+            let mut of_ordinal = at.iter().flat_map(|(id, n)| {
+                self.current(id, *n, family)
+                    .into_iter()
+                    .chain(self.former(id, *n, family))
+            });
+            let fitting = of_ordinal.find(|it| {
+                asked.is_none_or(|asked| asked == *it) && (overrides || find_giver(*it).is_some())
+            });
+            reserved.extend(fitting);
+            if fitting.is_some()
+                || spec
+                    .as_ref()
+                    .is_some_and(|(spec, n)| spec.fixed_for(*n, family) == asked)
+            {
+                continue;
+            }
+
+            rest.addresses.extend(asked);
+            if let Some(giver) = asked.and_then(find_giver) {
+                rest.pools.push(giver.clone());
+            } else if asked.is_some() {
+                rest.pools.clone_from(&float.pools);
+            } else if !self.adopting() {
+                rest.pools.extend(pools);
+            }
+        }
+        self.pin_to_pod(&float.pod, &reserved);
+
+        if !self.has_floating_ip(uid)
+            && rest.addresses.is_empty()
+            && spec.is_none()
+            && !self.adopting()
+        {
+            rest.pools.clone_from(&float.pools);
+        }
+        if rest.pools.is_empty() || (float.node.is_none() && !self.adopting()) {
+            return Ok(());
+        }
+        match self.allocate_floating(source, &rest) {
+            Err(rejection) if !self.has_floating_ip(uid) => Err(rejection),
+            _ => Ok(()),
+        }
+    }
+
+    /// R29.13
+    fn pools_selecting(&self, pools: &[PoolId], node: &Name) -> Result<Vec<PoolId>, Rejection> {
+        let labels = &self.nodes.get(node).ok_or(unknown("Node", node))?.labels;
+        let mut left = pools.to_vec();
+        left.retain(|pool| self.pools[pool].wanted.node_selector.matches(labels));
+
+        let families = |pools: &[PoolId]| -> BTreeSet<Family> {
+            pools.iter().map(|it| self.family(it)).collect()
+        };
+        if families(&left) == families(pools) {
+            Ok(left)
+        } else {
+            Err(malformed("spec.nodeName"))
+        }
+    }
+
+    /// R29.5, R29.12
+    fn allocate_floating(&mut self, source: &Source, float: &Float) -> Result<(), Rejection> {
+        let mut pools: Vec<PoolId> = float.pools.iter().map(|name| external(name)).collect();
         if let Some(pool) = pools.iter().find(|pool| !self.pools.contains_key(pool)) {
             return Err(unknown("ExternalIPPool", &pool.name));
         }
@@ -109,7 +292,38 @@ impl Model {
             return Err(Rejection::NotAdopted);
         }
 
+        if self.clock.rules >= 6 && !self.adopting() {
+            pools = self.pools_selecting(&pools, float.node.as_ref().expect("it is scheduled"))?;
+        }
+
         let own = &float.pod;
+        let grant = &Grant {
+            owner: Owner::Pod(PodOwner {
+                interface: Some("floating_ip".into()),
+                ..own.clone()
+            }),
+            kind: PoolKind::ExternalIpPool,
+            pools: float.pools.clone(),
+            addresses: float.addresses.clone(),
+        };
+        if let Some((id, ordinal)) = self.floating_ordinal(&own.uid) {
+            let before = self.addresses_of(&id, ordinal);
+            let holder = Holder::Ordinal {
+                id: id.clone(),
+                ordinal,
+                former: true,
+            };
+            self.grant_new((&holder, None), grant, &pools)?;
+
+            let mut new = self.addresses_of(&id, ordinal);
+            new.retain(|address| !before.contains(address));
+            self.pin_to_pod(own, &new);
+            if self.reservations[&id].spec.is_some() {
+                self.begin_work(&id, true, None);
+            }
+            return Ok(());
+        }
+
         let identity = float.identity.as_ref().map(|it| &it.name);
         let of_identity = self.identities.iter().filter(|(_, row)| {
             row.namespace == own.namespace && Some(&row.identity.name) == identity

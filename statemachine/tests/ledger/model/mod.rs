@@ -12,6 +12,7 @@ mod egress;
 mod exclusion;
 mod floating;
 mod grant;
+mod inheritance;
 mod lost;
 mod network;
 mod node;
@@ -623,6 +624,12 @@ impl Model {
             } => {
                 self.stamp_address(*address, stamp);
                 self.stamp_holder(holder, stamp);
+            }
+            // R29.9
+            Event::Transferred { address, from, .. }
+                if from.is_floating() && self.clock.rules >= 6 =>
+            {
+                self.stamp_used(*address, stamp);
             }
             Event::Transferred {
                 address, from, to, ..

@@ -157,6 +157,9 @@ impl Model {
                     former: false,
                 },
             );
+            if id.is_floating() && self.clock.rules >= 6 {
+                self.pin_silently((id.clone(), ordinal), &pod.uid, address);
+            }
             has_taken = true;
         }
         has_taken

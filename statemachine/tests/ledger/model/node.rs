@@ -182,6 +182,9 @@ impl Model {
                 in_force: from,
             });
         }
+        if from < 6 && to >= 6 {
+            self.pin_all();
+        }
         self.clock.rules = to;
         self.emit(Event::Rules { from, to });
         Ok(Outcome::default())

@@ -67,7 +67,7 @@ fn immutable(old: &PutPool, new: &PutPool) -> Option<Rejection> {
 }
 
 /// What is left of these ranges without the others, in order.
-fn without(ranges: &[Range], others: &[Range]) -> Vec<Range> {
+pub(super) fn without(ranges: &[Range], others: &[Range]) -> Vec<Range> {
     let mut left = ranges.to_vec();
     for other in others {
         left = left
@@ -78,7 +78,7 @@ fn without(ranges: &[Range], others: &[Range]) -> Vec<Range> {
     left
 }
 
-fn contains(ranges: &[Range], address: IpAddr) -> bool {
+pub(super) fn contains(ranges: &[Range], address: IpAddr) -> bool {
     ranges.iter().any(|range| range.contains(address))
 }
 
@@ -158,7 +158,7 @@ impl Model {
         }
     }
 
-    fn wanted_ranges(&self, id: &PoolId) -> Vec<Range> {
+    pub(super) fn wanted_ranges(&self, id: &PoolId) -> Vec<Range> {
         usable(self.mode(), &self.pools[id].wanted).expect("checked when it was put")
     }
 
@@ -314,7 +314,7 @@ impl Model {
         })
     }
 
-    fn retired_ranges(&self, id: &PoolId) -> Vec<Range> {
+    pub(super) fn retired_ranges(&self, id: &PoolId) -> Vec<Range> {
         self.retired
             .get(id)
             .map(|row| row.ranges.clone())
@@ -323,7 +323,7 @@ impl Model {
 
     /// Changes the ranges of a retired row, makes it or removes it: R3.17, R3.27, R15.2.
     /// `cool_down` is that of a pool whose addresses are added.
-    fn set_retired(
+    pub(super) fn set_retired(
         &mut self,
         id: &PoolId,
         old: &[Range],

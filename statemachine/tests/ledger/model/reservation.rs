@@ -310,6 +310,10 @@ impl Model {
         if let Some(address) = current.iter().chain(&former).find(is_reported) {
             return Some(*address);
         }
+        // R29.10
+        if id.is_floating() && self.clock.rules >= 6 {
+            return None;
+        }
         let since = |address: &IpAddr| self.grants[address].stamp.revision;
         let bound_at = self.ordinals[&(id.clone(), ordinal)].stamp.revision;
         let ran_with = former

@@ -1,22 +1,29 @@
 //! Floating IPs.
 
-use holdfast_statemachine::command::Drain;
+use holdfast_statemachine::command::{DeletePool, Drain, Labels, ReserveSpec};
 use holdfast_statemachine::floating::{Float, Obstacle};
 use holdfast_statemachine::row::PoolOptions;
 use holdfast_statemachine::set_aside::PodIdentity;
 use holdfast_statemachine::{Action, Adopt, Key, Ledger, Mode, Row};
 
 use super::returning::delete_pod;
-use crate::fixture::{Fixture, attach, external, on_both, pool, put_node, raise_rules, set, spec};
+use crate::fixture::{
+    Fixture, attach, external, ip, on_both, pool, put_node, raise_rules, set, spec,
+};
 use crate::machine::Machine;
 
 on_both!(
     an_adoption_grants_only_a_requested_floating_ip,
     a_floating_ip_follows_its_pod,
+    an_upgrade_and_an_undo_leave_a_pod_its_floating_ip,
+    a_pod_waits_for_the_pool_that_it_names,
+    a_template_takes_over_what_its_pod_asked_for_first,
+    a_direct_grant_skips_the_pools_of_other_nodes,
+    a_renamed_pool_inherits_once_it_admits_the_namespace,
     the_older_pod_of_an_identity_keeps_its_floating_ip
 );
 
-const SET: &str = "s@floating_ip";
+pub const SET: &str = "s@floating_ip";
 
 pub fn put_floating_pool(range: &str, is_floating: bool) -> Action {
     let mut options = PoolOptions::default();
@@ -150,4 +157,124 @@ fn the_newest_floating_ip_of_a_full_node_waits() {
 
     fixture.act(put_floating_pool("1.1.1.1-1.1.2.9", false));
     assert_eq!(list_waiting(&fixture.machine).len(), 256);
+}
+
+fn list_ips<M: Machine>(fixture: &Fixture<M>) -> Vec<String> {
+    let ledger = Ledger::from_rows(fixture.machine.rows()).unwrap();
+    let all = ledger.list_floating_ips().into_iter();
+    all.map(|ip| format!("{} {} {}", ip.uid, ip.address, ip.pool.name))
+        .collect()
+}
+
+/// The floating pool `y`, for Nodes and Namespaces with these labels.
+fn put_second_pool(range: &str, nodes: Labels, namespaces: Labels) -> Action {
+    let mut options = PoolOptions::default();
+    options.is_floating = true;
+
+    let mut put = pool(external("y"), "", &[range]);
+    put.node_selector.match_labels = nodes;
+    put.tenants.namespaces.match_labels = namespaces;
+    Action::pool_with_options(put, Vec::new(), options)
+}
+
+/// R29.10, R29.15
+fn an_upgrade_and_an_undo_leave_a_pod_its_floating_ip<M: Machine>() {
+    let fix = |address| ReserveSpec {
+        fixed: vec![ip(address)],
+        rolled_out: false,
+        ..spec(1, &["x"])
+    };
+    let mut fixture = fixture::<M>(true);
+    fixture.reserve(SET, fix("1.1.1.1"));
+    fixture.act(Action::Float(float("s-0", "u", "a")));
+    fixture.reserve(SET, fix("1.1.1.5"));
+
+    fixture.act(raise_rules(6));
+    assert_eq!(list_ips(&fixture), ["u 1.1.1.1 x"]);
+
+    fixture.reserve(SET, fix("1.1.1.1"));
+    assert_eq!(list_ips(&fixture), ["u 1.1.1.1 x"]);
+}
+
+/// R29.11, R29.12
+fn a_pod_waits_for_the_pool_that_it_names<M: Machine>() {
+    let mut fixture = fixture::<M>(true);
+    fixture.act(raise_rules(6));
+    fixture.reserve(SET, spec(1, &["x"]));
+    fixture.reserve(SET, spec(1, &["y"]));
+
+    let mut request = float("s-0", "u", "a");
+    request.pools = vec!["y".into()];
+    fixture.act(Action::Float(request.clone()));
+    assert!(list_ips(&fixture).is_empty());
+
+    fixture.act(put_second_pool(
+        "1.1.2.1-1.1.2.9",
+        Labels::new(),
+        Labels::new(),
+    ));
+    fixture.act(Action::Float(request));
+    assert_eq!(list_ips(&fixture), ["u 1.1.2.1 y"]);
+}
+
+/// R29.12
+fn a_template_takes_over_what_its_pod_asked_for_first<M: Machine>() {
+    let mut fixture = fixture::<M>(true);
+    fixture.act(raise_rules(6));
+    fixture.act(Action::Float(float("s-1", "u", "a")));
+    assert_eq!(list_ips(&fixture), ["u 1.1.1.1 x"]);
+
+    fixture.reserve(SET, spec(2, &["x"]));
+    assert_eq!(fixture.addresses(SET), ["0 1.1.1.2", "1 1.1.1.1"]);
+}
+
+/// R29.13
+fn a_direct_grant_skips_the_pools_of_other_nodes<M: Machine>() {
+    let mut fixture = fixture::<M>(true);
+    fixture.act(raise_rules(6));
+    let rack = Labels::from([("rack".into(), "far".into())]);
+    fixture.act(put_second_pool("1.1.2.1-1.1.2.9", rack, Labels::new()));
+
+    let mut request = float("pg", "u", "a");
+    request.pools = vec!["y".into()];
+    let refused = fixture.attempt(Action::Float(request.clone()));
+    assert_eq!(refused.unwrap_err().code(), "Malformed");
+
+    request.pools.push("x".into());
+    let node = request.node.take();
+    assert!(!fixture.act(Action::Float(request.clone())).changed);
+
+    request.node = node;
+    fixture.act(Action::Float(request));
+    assert_eq!(list_ips(&fixture), ["u 1.1.1.1 x"]);
+}
+
+/// R29.16 to R29.18
+fn a_renamed_pool_inherits_once_it_admits_the_namespace<M: Machine>() {
+    let team = |name: &str| Labels::from([("team".into(), name.into())]);
+    let mut fixture = fixture::<M>(true);
+    fixture.act(raise_rules(6));
+    let mut request = float("pg", "u", "a");
+    request.pod.namespace_labels = team("web");
+    fixture.act(Action::Float(request.clone()));
+
+    fixture.act(put_second_pool(
+        "1.1.1.1-1.1.1.9",
+        Labels::new(),
+        team("db"),
+    ));
+    fixture.act(Action::DeletePool(DeletePool {
+        pool: external("x"),
+        uid: "u1".into(),
+    }));
+    assert_eq!(list_ips(&fixture), ["u 1.1.1.1 x"]);
+
+    request.pod.namespace_labels = team("db");
+    fixture.act(Action::Float(request));
+    assert_eq!(list_ips(&fixture), ["u 1.1.1.1 y"]);
+
+    let mut admitted = spec(1, &["y"]);
+    admitted.namespace_labels = team("db");
+    fixture.reserve(SET, admitted);
+    assert_eq!(fixture.addresses(SET), ["0 1.1.1.2"]);
 }

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use holdfast_statemachine::codec::{Kind, decode, encode};
 use holdfast_statemachine::rules::NEWEST;
 use holdfast_statemachine::store::{Extent, Meta, decode_key, encode_key};
-use holdfast_statemachine::{Key, snapshot::SnapshotInfo};
+use holdfast_statemachine::{Key, Row, snapshot::SnapshotInfo};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -151,13 +151,30 @@ fn rows() {
         .map(|conflict| conflict.why)
         .collect();
     covers(&reasons, samples::CONFLICTS);
-    let samples = named(samples::rows());
+
+    check_rows("row.hex", 5, samples::rows());
+    check_rows("row-6.hex", NEWEST, samples::rows_of_version_6());
+
+    // All other kinds have kept their layout.
+    let changed: Vec<_> = samples::rows_of_version_6().iter().map(Row::kind).collect();
+    for row in samples::rows() {
+        assert_eq!(
+            row.encode(5) != row.encode(NEWEST),
+            changed.contains(&row.kind()),
+            "{row:?}"
+        );
+    }
+}
+
+fn check_rows(file: &str, cluster_version: u32, rows: Vec<Row>) {
+    let samples = named(rows);
     let written: Vec<_> = samples
         .iter()
-        .map(|(name, row)| (name.clone(), row.encode(NEWEST).unwrap()))
+        .map(|(name, row)| (name.clone(), row.encode(cluster_version).unwrap()))
         .collect();
-    let golden = golden("row.hex", &written);
+    let golden = golden(file, &written);
     assert_eq!(golden, written);
+
     let keys = samples::keys();
     for ((_, bytes), (_, row)) in golden.iter().zip(&samples) {
         let key = keys

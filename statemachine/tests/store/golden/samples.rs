@@ -1454,3 +1454,10 @@ fn floating_row() -> FloatingRow {
     row.changed = 7;
     row
 }
+
+/// The rows whose layout cluster version 6 has changed.
+pub fn rows_of_version_6() -> Vec<Row> {
+    let mut row = floating_row();
+    row.namespace_labels.insert(n("team"), n("shop"));
+    vec![Row::Floating(row)]
+}
