@@ -1,10 +1,11 @@
 //! The cached form of one object.
 
 use holdfast_k8s_objects::problem::FieldProblem;
-use holdfast_k8s_objects::{Manager, Object};
+use holdfast_k8s_objects::{Manager, Object, PodProgress};
 use holdfast_k8s_translate as translate;
 use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::{Action, Name};
+use serde::Deserialize;
 use serde_json::Value;
 
 /// One version of an object from the API server.
@@ -18,7 +19,8 @@ pub struct Live {
     pub resource_version: Name,
     /// `metadata.generation`, if its kind counts it.
     pub generation: Option<i64>,
-    /// `status` of the kinds that the bridge writes. It is null for the others.
+    /// `status` of the kinds that the bridge writes, or [a Pod's progress](Live::read_pod_progress).
+    /// It is null for the others.
     pub status: Value,
     /// `metadata.managedFields` of the kinds that the bridge writes.
     pub managers: Vec<Manager>,
@@ -38,6 +40,11 @@ impl Live {
             Action::PutPool(put) => Some(put),
             _ => None,
         }
+    }
+
+    /// The progress of a Pod that asks for floating IPs, shows any, or lists their readiness gate.
+    pub fn read_pod_progress(&self) -> Option<PodProgress> {
+        Option::deserialize(&self.status).ok()?
     }
 
     /// Whether an IPAMClaim has a `status.ips` that Holdfast did not write.

@@ -35,6 +35,13 @@ pub trait Watchable: Clone + fmt::Debug + Send + Sync + 'static {
     /// Reduces an object to its cached form.
     fn reduce_for_cache(wire: Self::Wire)
     -> Result<(objects::ObjectMeta, Live), serde_json::Error>;
+
+    /// Deserializes an object into its cached form, which may have more than [`Self::Wire`].
+    fn deserialize_for_cache<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<(objects::ObjectMeta, Live), D::Error> {
+        Self::reduce_for_cache(Self::Wire::deserialize(deserializer)?).map_err(D::Error::custom)
+    }
 }
 
 /// An object of a watched kind, with the metadata that kube's watcher needs.
@@ -63,8 +70,7 @@ impl<T: Watchable> Watched<T> {
 
 impl<'de, T: Watchable> Deserialize<'de> for Watched<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (metadata, live) =
-            T::reduce_for_cache(T::Wire::deserialize(deserializer)?).map_err(D::Error::custom)?;
+        let (metadata, live) = T::deserialize_for_cache(deserializer)?;
         let text = |name: &Name| Some(name.to_string());
         let meta = ObjectMeta {
             name: text(&metadata.name),
@@ -128,7 +134,7 @@ impl<T: Watchable> Resource for Watched<T> {
 /// Defines a built-in kind. Its objects always parse, because the API server validates their
 /// schema.
 macro_rules! typed {
-    ($marker:ident, $type:ty, $kind:expr, $plural:literal, $scope:ty, $object:expr) => {
+    ($marker:ident, $type:ty, $kind:expr, $plural:literal, $scope:ty, $object:expr $(, $method:item)?) => {
         #[doc = concat!("All ", $plural, ".")]
         #[derive(Clone, Debug)]
         pub struct $marker;
@@ -159,6 +165,8 @@ macro_rules! typed {
                 };
                 Ok((metadata, live))
             }
+
+            $($method)?
         }
     };
 }
@@ -210,6 +218,22 @@ typed!(
     |mut pod: objects::Pod| {
         pod.status.pod_ips.shrink_to_fit();
         Object::Pod(Box::new(pod))
+    },
+    fn deserialize_for_cache<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<(objects::ObjectMeta, Live), D::Error> {
+        let (pod, progress) = objects::Pod::deserialize_with_progress(deserializer)?;
+        let (metadata, mut live) = Self::reduce_for_cache(pod).map_err(D::Error::custom)?;
+
+        // Only floating IPs depend on it, so other Pods do not pay for the memory.
+        let keys = [annotations::FLOATING_POOLS, annotations::FLOATING_IPS];
+        let is_floating = keys
+            .iter()
+            .any(|key| metadata.annotations.contains_key(*key));
+        if is_floating || progress.has_gate {
+            live.status = serde_json::to_value(progress).map_err(D::Error::custom)?;
+        }
+        Ok((metadata, live))
     }
 );
 typed!(

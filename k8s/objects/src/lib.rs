@@ -54,7 +54,7 @@ pub use metadata::{ObjectMeta, OwnerReference};
 pub use namespace::Namespace;
 pub use network::Network;
 pub use node::{Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, Taint};
-pub use pod::{POD_NAME_LABEL, Pod, PodIp, PodSpec, PodStatus};
+pub use pod::{FLOATING_IP_GATE, POD_NAME_LABEL, Pod, PodIp, PodProgress, PodSpec, PodStatus};
 pub use pool::{ExternalIpPool, ExternalIpPoolSpec, IpPool, IpPoolSpec, IpRange, SubnetInfo};
 pub use selector::{LabelSelector, LabelSelectorRequirement};
 pub use stateful_set::{

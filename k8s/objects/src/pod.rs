@@ -1,13 +1,17 @@
 //! `v1` Pod.
 
 use holdfast_statemachine::Name;
-use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::ObjectMeta;
 use super::metadata::null_is_default;
 
 /// The label in which a StatefulSet gives each of its Pods their name.
 pub const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
+
+/// The readiness gate, and the type of the condition, by which a Pod waits for its floating IPs.
+pub const FLOATING_IP_GATE: &str = "holdfast.dev/floating-ip";
 
 /// A Pod.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -28,6 +32,88 @@ impl Pod {
     pub fn has_sandbox(&self) -> bool {
         let is_finished = matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"));
         !is_finished && !self.status.needs_sandbox && !self.status.pod_ips.is_empty()
+    }
+
+    /// Deserializes a Pod and its progress in one pass.
+    pub fn deserialize_with_progress<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<(Pod, PodProgress), D::Error> {
+        let WrittenPod {
+            metadata,
+            spec,
+            status,
+        } = WrittenPod::deserialize(deserializer)?;
+        let progress = PodProgress::new(&spec, &status);
+
+        let spec = PodSpec {
+            host_network: spec.host_network,
+            node_name: spec.node_name,
+            termination_grace_period_seconds: spec.termination_grace_period_seconds,
+        };
+        let status = status.into();
+        Ok((
+            Pod {
+                metadata,
+                spec,
+                status,
+            },
+            progress,
+        ))
+    }
+}
+
+/// How far a Pod has come on its way to readiness.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+#[allow(
+    clippy::struct_excessive_bools,
+    reason = "they are separate facts of the API"
+)]
+pub struct PodProgress {
+    /// Whether any container has ever started, init containers included.
+    pub has_started: bool,
+    /// Whether any of them runs now.
+    pub is_running: bool,
+    /// Whether it lists the readiness gate [`FLOATING_IP_GATE`].
+    pub has_gate: bool,
+    /// Whether the condition of that gate is true.
+    pub is_gate_open: bool,
+    /// The message of that condition.
+    pub gate_message: Option<Name>,
+}
+
+impl PodProgress {
+    fn new(spec: &WrittenSpec, status: &WrittenStatus) -> PodProgress {
+        let containers = || {
+            status
+                .init_container_statuses
+                .iter()
+                .chain(&status.container_statuses)
+        };
+        let is_in_phase_running = status.phase.as_deref() == Some("Running");
+
+        // That phase also covers containers that wait for their restart.
+        let is_running = if containers().next().is_none() {
+            is_in_phase_running
+        } else {
+            containers().any(|container| container.state.running.is_some())
+        };
+        let has_ended_once = containers().any(|container| {
+            container.restart_count > 0
+                || container.state.terminated.is_some()
+                || container.last_state.terminated.is_some()
+        });
+
+        let mut gates = spec.readiness_gates.iter();
+        let mut conditions = status.conditions.iter();
+        let condition = conditions.find(|it| it.r#type.as_deref() == Some(FLOATING_IP_GATE));
+        PodProgress {
+            has_started: is_in_phase_running || is_running || has_ended_once,
+            is_running,
+            has_gate: gates.any(|gate| gate.condition_type == FLOATING_IP_GATE),
+            is_gate_open: condition.is_some_and(|it| it.status.as_deref() == Some("True")),
+            gate_message: condition.and_then(|it| it.message.clone()),
+        }
     }
 }
 
@@ -61,12 +147,61 @@ pub struct PodStatus {
 }
 
 #[derive(Deserialize)]
+struct WrittenPod {
+    metadata: ObjectMeta,
+    #[serde(default, deserialize_with = "null_is_default")]
+    spec: WrittenSpec,
+    #[serde(default, deserialize_with = "null_is_default")]
+    status: WrittenStatus,
+}
+
+/// It repeats [`PodSpec`], because `flatten` would buffer every field of every Pod.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct WrittenSpec {
+    #[serde(deserialize_with = "null_is_default")]
+    host_network: bool,
+    node_name: Option<Name>,
+    termination_grace_period_seconds: Option<i64>,
+    #[serde(deserialize_with = "null_is_default")]
+    readiness_gates: Vec<WrittenGate>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct WrittenGate {
+    condition_type: Name,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct WrittenStatus {
     phase: Option<Name>,
     #[serde(default, rename = "podIPs", deserialize_with = "null_is_default")]
     pod_ips: Vec<PodIp>,
     #[serde(default, deserialize_with = "null_is_default")]
     conditions: Vec<WrittenCondition>,
+    #[serde(default, deserialize_with = "null_is_default")]
+    init_container_statuses: Vec<WrittenContainer>,
+    #[serde(default, deserialize_with = "null_is_default")]
+    container_statuses: Vec<WrittenContainer>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct WrittenContainer {
+    #[serde(deserialize_with = "null_is_default")]
+    restart_count: i64,
+    #[serde(deserialize_with = "null_is_default")]
+    state: WrittenState,
+    #[serde(deserialize_with = "null_is_default")]
+    last_state: WrittenState,
+}
+
+#[derive(Default, Deserialize)]
+struct WrittenState {
+    running: Option<IgnoredAny>,
+    terminated: Option<IgnoredAny>,
 }
 
 #[derive(Default, Deserialize)]
@@ -74,6 +209,7 @@ struct WrittenStatus {
 struct WrittenCondition {
     r#type: Option<Name>,
     status: Option<Name>,
+    message: Option<Name>,
     last_transition_time: Option<Name>,
 }
 
@@ -100,4 +236,42 @@ pub struct PodIp {
     /// The address.
     #[serde(default)]
     pub ip: Name,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn init_containers_and_restarts_count_as_a_start() {
+        let waiting = json!({"state": {"waiting": {}}, "lastState": {}, "restartCount": 0});
+        let crashing = json!({"state": {"waiting": {}}, "lastState": {"terminated": {}}});
+        let running = json!({"state": {"running": {}}});
+        let finished = json!({"state": {"terminated": {}}});
+
+        for (phase, init, main, expected) in [
+            ("Pending", &waiting, &waiting, (false, false)),
+            ("Pending", &running, &waiting, (true, true)),
+            ("Pending", &crashing, &waiting, (true, false)),
+            ("Pending", &finished, &waiting, (true, false)),
+            ("Running", &finished, &crashing, (true, false)),
+            ("Running", &finished, &running, (true, true)),
+        ] {
+            let written = json!({
+                "metadata": {"name": "p"},
+                "spec": {"nodeName": "n", "hostNetwork": true, "terminationGracePeriodSeconds": 7},
+                "status": {"phase": phase, "initContainerStatuses": [init], "containerStatuses": [main]},
+            });
+            let (pod, progress) = Pod::deserialize_with_progress(&written).unwrap();
+
+            assert_eq!(
+                (progress.has_started, progress.is_running),
+                expected,
+                "{written}"
+            );
+            assert_eq!(pod, Pod::deserialize(&written).unwrap());
+        }
+    }
 }
