@@ -63,6 +63,8 @@ pub const FLOATING: &str = "holdfast.dev/floating";
 pub const FLOATING_POOLS: &str = "holdfast.dev/floating-ip-pools";
 /// A Pod's floating IPs, as the controller writes them.
 pub const FLOATING_IPS: &str = "holdfast.dev/floating-ips";
+/// The only floating IPs that a Pod can have, with its UID, as the controller writes them.
+pub const FIRST_FLOATING_IPS: &str = "holdfast.dev/first-floating-ips";
 /// The BGP router ID of a Node.
 pub const ROUTER_ID: &str = "node.antrea.io/bgp-router-id";
 /// Addresses in a pool's ranges that must not be allocated.
@@ -127,7 +129,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// Every supported annotation, with its valid locations and their description. Fixed addresses are
 /// valid on Pods only for Antrea's agents, so that they cause no warning in mode `antrea`.
-const SUPPORTED: [(&str, &[Site], &str); 31] = [
+const SUPPORTED: [(&str, &[Site], &str); 32] = [
     (
         POOLS,
         &[
@@ -201,6 +203,7 @@ const SUPPORTED: [(&str, &[Site], &str); 31] = [
         "Pod templates (spec.template.metadata) and Pods",
     ),
     (FLOATING_IPS, &[Site::Object(Kind::Pod)], "Pods"),
+    (FIRST_FLOATING_IPS, &[Site::Object(Kind::Pod)], "Pods"),
     (STATIC_NODE, &[Site::Object(Kind::Egress)], "Egresses"),
     (DESTINATIONS, &[Site::Object(Kind::Egress)], "Egresses"),
     (

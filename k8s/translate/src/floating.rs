@@ -8,9 +8,9 @@ use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Namespace, Object, ObjectMeta, Pod, StatefulSet};
 use holdfast_statemachine::command::{PodOwner, ReserveSpec, StatefulSetId};
 use holdfast_statemachine::floating::{Float, LABEL};
-use holdfast_statemachine::{Name, address, pool_spec};
+use holdfast_statemachine::{Family, Name, address, pool_spec};
 
-use super::annotations::{self, FLOATING_POOLS, Fault};
+use super::annotations::{self, FIRST_FLOATING_IPS, FLOATING_POOLS, Fault};
 use super::identity::check_identity;
 use super::networks::ObjectLookup;
 use super::pod::{find_ordinal, find_ordinal_of_orphan, is_gone};
@@ -70,31 +70,93 @@ pub fn translate_pod(
     float.pools = diagnostics
         .parse_or_last_accepted("metadata", all, FLOATING_POOLS, parse_pools, None)
         .unwrap_or_default();
-    if ordinal.is_none() {
-        let mut fixed = diagnostics
-            .parse_or_last_accepted(
-                "metadata",
-                all,
-                annotations::FIXED,
-                annotations::fixed,
-                None,
-            )
-            .unwrap_or_default();
-        let has_other_pools = within
-            .iter()
-            .map(|namespace| &namespace.metadata.annotations)
-            .chain([all])
-            .any(|map| map.contains_key(annotations::POOLS))
-            || holdfast_k8s_objects::network::selects_networks(all);
-        float.addresses = take_fixed(&mut fixed, &float.pools, |_| !has_other_pools, lookup);
-        float.identity = check_identity(metadata, &mut diagnostics);
-    }
 
     let namespace = metadata.namespace();
     float.pod.namespace_labels = namespace::labels(&namespace, within);
     float.pod.ordinal = ordinal
         .map(|(name, ordinal)| (StatefulSetId { namespace, name }.on_network(LABEL), ordinal));
+
+    let has_other_pools = within
+        .iter()
+        .map(|namespace| &namespace.metadata.annotations)
+        .chain([all])
+        .any(|map| map.contains_key(annotations::POOLS))
+        || holdfast_k8s_objects::network::selects_networks(all);
+    let select_floating = |fixed: Option<Vec<IpAddr>>| {
+        take_fixed(
+            &mut fixed.unwrap_or_default(),
+            &float.pools,
+            |_| !has_other_pools,
+            lookup,
+        )
+    };
+
+    if let Some((id, ordinal)) = &float.pod.ordinal {
+        // The StatefulSet reports an invalid list, and keeps the last accepted one.
+        let fixed = all
+            .get(annotations::FIXED)
+            .and_then(|list| annotations::fixed(list).ok());
+        float.addresses = select_for_ordinal(&select_floating(fixed), id, *ordinal, lookup);
+    } else {
+        let fixed = diagnostics.parse_or_last_accepted(
+            "metadata",
+            all,
+            annotations::FIXED,
+            annotations::fixed,
+            None,
+        );
+        float.addresses = select_floating(fixed);
+        float.identity = check_identity(pod, &mut diagnostics);
+    }
     diagnostics.finish(None).map(|_| float)
+}
+
+/// An ordinal's address of each family, from a list of those of all ordinals.
+fn select_for_ordinal(
+    fixed: &[IpAddr],
+    id: &StatefulSetId,
+    ordinal: u32,
+    lookup: &dyn ObjectLookup,
+) -> Vec<IpAddr> {
+    let start = match lookup.object(&Key::stateful_set(id)) {
+        Some(Object::StatefulSet(set)) => set.spec.ordinals.start,
+        _ => 0,
+    };
+
+    let select = |family| {
+        let mut of_family = fixed.iter().filter(|it| Family::of(**it) == family);
+        of_family.nth(ordinal.checked_sub(start)? as usize).copied()
+    };
+    Family::ALL.into_iter().filter_map(select).collect()
+}
+
+/// One address of each family, IPv4 first: that of `preferred`, or else that of `others`.
+pub fn merge_by_family(preferred: &[IpAddr], others: &[IpAddr]) -> Vec<IpAddr> {
+    let all = preferred.iter().chain(others).copied();
+    let choose = |family| all.clone().find(|it| Family::of(*it) == family);
+    Family::ALL.into_iter().filter_map(choose).collect()
+}
+
+/// The value of `holdfast.dev/floating-ips`. `None` without any address.
+pub fn format_ips(addresses: &[IpAddr]) -> Option<String> {
+    let listed: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
+    (!listed.is_empty()).then(|| listed.join(","))
+}
+
+/// The value of `holdfast.dev/first-floating-ips` for a Pod that holds these addresses now.
+pub fn format_first_ips(pod: &Pod, held: &[IpAddr]) -> Option<String> {
+    let list = format_ips(&merge_by_family(held, &read_first_ips(pod)))?;
+    Some(format!("{}={list}", uid(Kind::Pod, &pod.metadata)))
+}
+
+/// The floating IPs that a Pod has ever had. A copied or restored Pod has another UID, and so none.
+pub fn read_first_ips(pod: &Pod) -> Vec<IpAddr> {
+    let written = pod.metadata.annotations.get(FIRST_FLOATING_IPS);
+    written
+        .and_then(|value| value.rsplit_once('='))
+        .filter(|(owner, _)| uid(Kind::Pod, &pod.metadata) == *owner)
+        .and_then(|(_, list)| annotations::fixed(list).ok())
+        .unwrap_or_default()
 }
 
 /// The pools of a StatefulSet's floating reservation.

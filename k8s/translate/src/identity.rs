@@ -2,7 +2,7 @@
 
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_k8s_objects::{Object, ObjectMeta};
+use holdfast_k8s_objects::{Object, ObjectMeta, Pod};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Retention;
 use holdfast_statemachine::set_aside::{PodIdentity, RETURN_PERIOD};
@@ -15,17 +15,18 @@ use super::validation::Diagnostics;
 const NAME_MAX: usize = 253;
 
 /// A Pod's identity. `None` if its IPs are released with it.
-pub fn parse_identity(pod: &Object) -> Result<Option<PodIdentity>, Vec<FieldProblem>> {
-    let mut diagnostics = Diagnostics::new(pod.reference());
-    let identity = check_identity(pod.metadata(), &mut diagnostics);
+pub fn parse_identity(object: &Object) -> Result<Option<PodIdentity>, Vec<FieldProblem>> {
+    let Object::Pod(pod) = object else {
+        return Ok(None);
+    };
+
+    let mut diagnostics = Diagnostics::new(object.reference());
+    let identity = check_identity(pod, &mut diagnostics);
     diagnostics.finish(None).map(|_| identity)
 }
 
-pub(super) fn check_identity(
-    pod: &ObjectMeta,
-    diagnostics: &mut Diagnostics,
-) -> Option<PodIdentity> {
-    let all = &pod.annotations;
+pub(super) fn check_identity(pod: &Pod, diagnostics: &mut Diagnostics) -> Option<PodIdentity> {
+    let all = &pod.metadata.annotations;
     if !all.contains_key(WHEN_DELETED) {
         for key in [IDENTITY, IDENTITY_LABELS]
             .into_iter()
@@ -62,29 +63,34 @@ pub(super) fn check_identity(
             }
             name.clone()
         }
-        (None, Some(keys)) => join_labels(pod, keys, diagnostics)?,
-        (None, None) => take_own_name(pod, diagnostics)?,
+        (None, Some(keys)) => join_labels(&pod.metadata, keys, diagnostics)?,
+        (None, None) => choose_default_name(pod, diagnostics)?,
     };
     Some(PodIdentity::new(name, retention))
 }
 
-/// `None` if the Pod's controller never uses that name again.
-fn take_own_name(pod: &ObjectMeta, diagnostics: &mut Diagnostics) -> Option<Name> {
-    let Some(owner) = pod.controller().filter(|owner| {
-        matches!(
-            (&*owner.api_version, &*owner.kind),
-            ("batch/v1", "Job") | ("apps/v1", "ReplicaSet")
-        )
-    }) else {
-        return Some(pod.name.clone());
+/// What a Pod shares with its successor, if no annotation says so. `None` if there is nothing.
+fn choose_default_name(pod: &Pod, diagnostics: &mut Diagnostics) -> Option<Name> {
+    let Some(owner) = pod.metadata.controller() else {
+        return Some(pod.metadata.name.clone());
     };
 
-    let why = format!(
-        "on a {}'s Pod without {IDENTITY} or {IDENTITY_LABELS}, because its name never returns",
-        owner.kind
-    );
-    warn_of_ignored(WHEN_DELETED, &why, diagnostics);
-    None
+    match (&*owner.api_version, &*owner.kind) {
+        // No object has an underscore in its name, so no other Pod has this by accident.
+        ("apps/v1", "DaemonSet") => {
+            let node = pod.spec.node_name.as_ref()?;
+            Some(format!("{}_{node}", owner.name).into())
+        }
+        ("batch/v1", "Job") | ("apps/v1", "ReplicaSet") => {
+            let why = format!(
+                "on a {}'s Pod without {IDENTITY} or {IDENTITY_LABELS}, because its name never returns",
+                owner.kind
+            );
+            warn_of_ignored(WHEN_DELETED, &why, diagnostics);
+            None
+        }
+        _ => Some(pod.metadata.name.clone()),
+    }
 }
 
 /// `None` if a label is missing. A partial identity could be another Pod's too.

@@ -108,7 +108,7 @@ pub(super) fn translate_pod(
     }
     list_pod_claims(metadata, lookup, diagnostics);
     if owning_stateful_set(metadata).is_none() {
-        check_identity(metadata, diagnostics);
+        check_identity(pod, diagnostics);
     }
 
     let key = annotations::POOLS;

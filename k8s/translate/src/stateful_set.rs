@@ -118,6 +118,10 @@ pub(super) fn translate_stateful_set(
         lookup,
     );
 
+    // Until the rollout ends, Pods are still created from a template that asks for floating IPs.
+    let previous = floating_spec.filter(|_| !is_rolled_out(set));
+    let floating = floating.or(previous.map(|spec| (spec.pools.clone(), spec.fixed.clone())));
+
     let (own, mut networks) = split_by_network(&id, &layout, &fixed, accepted, lookup);
     networks.retain(|(of, _)| *of != floating_id);
     networks.extend(floating.map(|request| (floating_id, request)));

@@ -23,7 +23,7 @@ const LAST_VALID: &str = "the last valid value";
 const REFUSED: &str = "the last valid version of the whole Egress";
 const POOLS: &str = "IPPool, ExternalIPPool";
 
-pub const ALL: [Annotation; 31] = [
+pub const ALL: [Annotation; 32] = [
     Annotation {
         name: annotations::POOLS,
         examples: &["pods", "pods,six"],
@@ -122,6 +122,14 @@ pub const ALL: [Annotation; 31] = [
         examples: &["10.88.200.11"],
         objects: "Pod",
         text: "Written by the controller: the Pod's floating IPs, comma-separated, IPv4 first.",
+        default: "none",
+        fallback: "it is replaced",
+    },
+    Annotation {
+        name: annotations::FIRST_FLOATING_IPS,
+        examples: &[],
+        objects: "Pod",
+        text: "Written by the controller, as `UID=IPs`. A Pod that loses its floating IPs [can get only these](../floating-ips.md#which-ip-a-pod-gets) again.",
         default: "none",
         fallback: "it is replaced",
     },
