@@ -1,4 +1,4 @@
-//! Writes a Pod's floating IPs into its annotation, and reports why they do not work.
+//! Writes a Pod's floating IPs and its readiness gate, and reports why the IPs do not work.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,19 +7,22 @@ use std::time::Duration;
 
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Object, Pod};
 use holdfast_k8s_preflight::find_cilium_bypass;
 use holdfast_k8s_status::Realised;
-use holdfast_k8s_translate::annotations::FLOATING_IPS;
 use holdfast_k8s_translate::{floating, pod_is_gone, split_pod_name};
+use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::owner_kind::name_floating_owner;
-use holdfast_statemachine::{Ledger, Name};
+use holdfast_statemachine::{Family, Ledger, PoolId, PoolKind, pool_spec};
+use jiff::Timestamp;
 use tokio::task::yield_now;
 use tokio::time::Instant;
-use tracing::warn;
+use tracing::{debug, warn};
 
-use super::requests::{Failure, patch_annotation};
+use super::floating_patch::FloatingPod;
+use super::requests::{Failure, patch_workload};
 use crate::events::Event;
 use crate::events::feedback::Feedback;
 use crate::events::floating::UNSUPPORTED;
@@ -36,6 +39,9 @@ const CNI_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 const LEAK: &str = "the Pod's outbound traffic leaks, with the Node's IP as its source";
 const NO_NODE: &str = "the Pod is not scheduled";
 const NO_SANDBOX: &str = "the Pod has no IP yet";
+const TERMINATING: &str = "the Pod is being deleted, and has no floating IP";
+const NOT_REQUESTED: &str = "the Pod asks for no floating IP: it lacks the annotation \
+    holdfast.dev/floating-ip-pools, or has hostNetwork";
 
 pub struct FloatingWriter {
     pub ledger: TermLedger,
@@ -79,23 +85,54 @@ impl FloatingWriter {
 
     async fn reconcile_pod(&self, key: Key, progress: &mut Progress) {
         let live = self.objects.cache.get(&key);
-        let found = live.as_deref().and_then(|live| {
-            let Ok(Object::Pod(pod)) = &live.object else {
-                return None;
-            };
-            let addresses = self
-                .ledger
-                .read(|ledger| ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid));
-            (floating::is_requested(pod) || !(addresses.is_empty() || pod_is_gone(pod)))
-                .then_some((live, pod, addresses))
+        let found = live.as_deref().and_then(|live| match &live.object {
+            Ok(Object::Pod(pod)) if !pod_is_gone(pod) => Some((live, pod)),
+            _ => None,
         });
-        let Some((live, pod, addresses)) = found else {
+        let Some((live, pod)) = found else {
             self.queues.floating.reset_backoff(&key);
-            progress.events.remove(&key);
-            self.record_state(&key, None);
-            return;
+            return self.forget_state(&key, progress);
+        };
+        let addresses = self
+            .ledger
+            .read(|ledger| ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid));
+
+        let state = if floating::is_requested(pod) || !addresses.is_empty() {
+            let state = self
+                .check_grant(&key, live, pod, &addresses)
+                .and_then(|()| {
+                    self.check_hosting(&key, pod, &addresses, progress.bypass.as_deref())
+                });
+            self.report_state(&key, live, &state, progress);
+            state
+        } else {
+            self.forget_state(&key, progress);
+            Err(NOT_REQUESTED.to_owned())
         };
 
+        let facts = FloatingPod {
+            live,
+            pod,
+            addresses: &addresses,
+            is_pinned: self.ledger.read(Ledger::pins_floating_ips),
+            state: &state,
+        };
+        self.write_pod(key, facts).await;
+    }
+
+    fn forget_state(&self, pod: &Key, progress: &mut Progress) {
+        progress.events.remove(pod);
+        self.record_state(pod, None);
+    }
+
+    /// Reports a Pod's state to its Reservation, and a lasting problem in an Event.
+    fn report_state(
+        &self,
+        key: &Key,
+        live: &Live,
+        state: &Result<(), String>,
+        progress: &mut Progress,
+    ) {
         // A new leader knows nothing until the agents have reported.
         let owner = name_floating_owner(&key.namespace, &key.name);
         if self
@@ -103,43 +140,39 @@ impl FloatingWriter {
             .as_ref()
             .is_some_and(|gateway| gateway.realised(&owner).is_none())
         {
-            self.queues
-                .floating
-                .add_after(key.clone(), RECHECK_INTERVAL);
-            return self.write_annotation(key, live, pod, &addresses).await;
-        }
-
-        let state = self
-            .check_grant(&key, live, pod, &addresses)
-            .and_then(|()| self.check_hosting(&key, pod, &addresses, progress.bypass.as_deref()));
-        if self.record_state(&key, Some(&state)) {
-            progress.events.remove(&key);
-        }
-
-        // The scheduler and the kubelet explain these two.
-        if let Some(why) = state
-            .err()
-            .filter(|why| ![NO_NODE, NO_SANDBOX].contains(&why.as_str()))
-        {
-            let now = Instant::now();
-            let due = progress
-                .events
-                .entry(key.clone())
-                .or_insert(now + RECHECK_INTERVAL);
-            if now >= *due {
-                *due = now + REMINDER_INTERVAL;
-                self.feedback.recorder.record(Event::new(
-                    key.clone(),
-                    live.uid.clone(),
-                    EventReason::FloatingIPNotHosted,
-                    why,
-                ));
-            }
-            self.queues
+            return self
+                .queues
                 .floating
                 .add_after(key.clone(), RECHECK_INTERVAL);
         }
-        self.write_annotation(key, live, pod, &addresses).await;
+
+        if self.record_state(key, Some(state)) {
+            progress.events.remove(key);
+        }
+
+        // Kubernetes explains these itself.
+        let Err(why) = state else { return };
+        if [NO_NODE, NO_SANDBOX, TERMINATING].contains(&why.as_str()) {
+            return;
+        }
+
+        let now = Instant::now();
+        let due = progress
+            .events
+            .entry(key.clone())
+            .or_insert(now + RECHECK_INTERVAL);
+        if now >= *due {
+            *due = now + REMINDER_INTERVAL;
+            self.feedback.recorder.record(Event::new(
+                key.clone(),
+                live.uid.clone(),
+                EventReason::FloatingIPNotHosted,
+                why.clone(),
+            ));
+        }
+        self.queues
+            .floating
+            .add_after(key.clone(), RECHECK_INTERVAL);
     }
 
     /// Returns whether it has changed.
@@ -155,6 +188,7 @@ impl FloatingWriter {
         has_changed
     }
 
+    /// Checks that a Pod has a floating IP of each family that it asks for.
     fn check_grant(
         &self,
         key: &Key,
@@ -165,34 +199,60 @@ impl FloatingWriter {
         if !self.ledger.read(Ledger::supports_floating_ips) {
             return Err(UNSUPPORTED.to_owned());
         }
-        let (Ok(object), []) = (&live.object, addresses) else {
-            return Ok(());
-        };
+        if addresses.is_empty() && pod.metadata.deletion_timestamp.is_some() {
+            return Err(TERMINATING.to_owned());
+        }
 
-        let why = match floating::translate_pod(pod, object, None, &*self.objects)
-            .map(|float| float.pod.ordinal)
-        {
-            Err(problems) => problems
-                .first()
-                .map(holdfast_k8s_objects::problem::FieldProblem::message),
-            Ok(Some((id, _))) => self.ledger.read(|ledger| {
-                ledger
-                    .reservation_waiting(&id)
-                    .first()
-                    .map(ToString::to_string)
-            }),
-            Ok(None) => {
-                // The ledger keeps no waiting request of such a Pod.
-                self.queues
-                    .reconcile
-                    .add_after(key.clone(), RECHECK_INTERVAL / 3);
-                self.feedback.refusal(key).map(|refusal| refusal.message)
+        let object = live.object.as_ref().map_err(FieldProblem::message)?;
+        let request = match floating::translate_pod(pod, object, None, &*self.objects) {
+            Ok(request) => request,
+            Err(_) if !addresses.is_empty() => return Ok(()),
+            Err(problems) => {
+                let why: Vec<String> = problems.iter().map(FieldProblem::message).collect();
+                return Err(format!("the Pod has no floating IP: {}", why.join("; ")));
             }
         };
+        let unserved = self
+            .ledger
+            .read(|ledger| find_unserved_pool(ledger, &request, addresses));
+        let (lacking, fallback) = match unserved {
+            _ if addresses.is_empty() => (String::new(), "none is reserved for it"),
+            Some(pool) => (
+                format!(" from {pool}"),
+                "the pool is missing, full, or closed to the Pod or its Node",
+            ),
+            None => return Ok(()),
+        };
+
+        // The ledger keeps no waiting request of a Pod.
+        self.queues
+            .reconcile
+            .add_after(key.clone(), RECHECK_INTERVAL / 3);
+
+        let why = match self.explain_wait(key, &request) {
+            Some(why) => why,
+            None if request.node.is_none() => return Err(NO_NODE.to_owned()),
+            None => fallback.to_owned(),
+        };
+        let mut lost = floating::read_first_ips(pod);
+        lost.retain(|address| !addresses.contains(address));
+        let remedy = floating::format_ips(&lost)
+            .map(|lost| format!("; it has had {lost}, and only a new Pod can get another IP"))
+            .unwrap_or_default();
         Err(format!(
-            "the Pod has no floating IP: {}",
-            why.as_deref().unwrap_or("none is reserved for it")
+            "the Pod has no floating IP{lacking}: {why}{remedy}"
         ))
+    }
+
+    /// Why the Pod's request was rejected, or else why its reservation waits.
+    fn explain_wait(&self, key: &Key, request: &Float) -> Option<String> {
+        if let Some(refusal) = self.feedback.refusal(key) {
+            return Some(refusal.message);
+        }
+
+        let (id, _) = request.pod.ordinal.as_ref()?;
+        let waiting = self.ledger.read(|ledger| ledger.reservation_waiting(id));
+        waiting.first().map(ToString::to_string)
     }
 
     fn check_hosting(
@@ -219,7 +279,7 @@ impl FloatingWriter {
             .unwrap_or_default();
         for address in addresses {
             let why = match realised.get(address).map(|reported| &reported.state) {
-                Some(Realised::On(_) | Realised::Impaired(..)) if pod.status.pod_ips.is_empty() => {
+                Some(Realised::On(_) | Realised::Impaired(..)) if !pod.has_sandbox() => {
                     return Err(NO_SANDBOX.to_owned());
                 }
                 Some(Realised::On(node)) if Some(node) == pod.spec.node_name.as_ref() => continue,
@@ -233,22 +293,13 @@ impl FloatingWriter {
         Ok(())
     }
 
-    async fn write_annotation(&self, key: Key, live: &Live, pod: &Pod, addresses: &[IpAddr]) {
-        let listed: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
-        let value = (!listed.is_empty()).then(|| listed.join(","));
-        if value.as_deref() == pod.metadata.annotations.get(FLOATING_IPS).map(Name::as_str) {
-            return;
-        }
+    async fn write_pod(&self, key: Key, facts: FloatingPod<'_>) {
+        let Some(patch) = facts.build_patch(Timestamp::now()) else {
+            return self.queues.floating.reset_backoff(&key);
+        };
 
-        match patch_annotation(
-            &self.objects.client,
-            &key,
-            &live.uid,
-            FLOATING_IPS,
-            value.as_deref(),
-        )
-        .await
-        {
+        debug!(object = %key, ?patch, "writing the Pod's floating IPs");
+        match patch_workload(&self.objects.client, &key, patch).await {
             Ok(()) | Err(Failure::Gone(_)) => self.queues.floating.reset_backoff(&key),
             Err(Failure::Conflict) => self.queues.floating.retry(key),
             Err(Failure::Refused(_, why) | Failure::Unavailable(_, why)) => {
@@ -257,4 +308,24 @@ impl FloatingWriter {
             }
         }
     }
+}
+
+/// A pool that a Pod names, and of whose family it has no floating IP.
+fn find_unserved_pool(ledger: &Ledger, request: &Float, held: &[IpAddr]) -> Option<PoolId> {
+    let is_lacking = |family: Family| held.iter().all(|it| Family::of(*it) != family);
+
+    // A missing pool has no family. It may be a misspelt pool of the Pod's second family, but not
+    // if every name has given an IP, as before a rename.
+    let may_lack_family = request.pools.len() > held.len()
+        && request.pod_ips.iter().any(|it| is_lacking(Family::of(*it)));
+
+    let mut named = request.pools.iter().map(|name| PoolId {
+        kind: PoolKind::ExternalIpPool,
+        name: name.clone(),
+    });
+    named.find(|pool| {
+        let row = ledger.tables().pools().get(pool);
+        row.and_then(|row| pool_spec::family(&row.wanted))
+            .map_or(may_lack_family, is_lacking)
+    })
 }

@@ -121,10 +121,16 @@ pub async fn patch_annotation(
     annotation: &str,
     value: Option<&str>,
 ) -> Result<(), Failure> {
+    let body = json!({"metadata": {"uid": uid, "annotations": {annotation: value}}});
+    patch_workload(client, key, Patch::Merge(body)).await
+}
+
+/// Patches an IPAMClaim, or the status subresource of a StatefulSet or a Pod.
+pub async fn patch_workload(client: &Client, key: &Key, body: Patch<Value>) -> Result<(), Failure> {
     async fn patch<T: Watchable>(
         api: Api<Watched<T>>,
         key: &Key,
-        body: Value,
+        body: Patch<Value>,
     ) -> Result<(), Failure>
     where
         Watched<T>: Resource<DynamicType = ()>,
@@ -133,7 +139,6 @@ pub async fn patch_annotation(
             field_manager: Some(FIELD_MANAGER.to_owned()),
             ..PatchParams::default()
         };
-        let body = Patch::Merge(body);
         let answer = async {
             let answer = if T::KIND.is_optional() {
                 api.patch(&key.name, &params, &body).await
@@ -145,7 +150,6 @@ pub async fn patch_annotation(
         await_response(answer).await.map(drop)
     }
 
-    let body = json!({"metadata": {"uid": uid, "annotations": {annotation: value}}});
     match key.kind {
         Kind::StatefulSet => {
             patch::<StatefulSets>(Api::namespaced(client.clone(), &key.namespace), key, body).await

@@ -204,6 +204,27 @@ impl ReservationStatus {
         ));
     }
 
+    /// Adds to the condition `Hosted` which Pods have other floating IPs than the blocks show.
+    pub fn name_previous_floating_ips(&mut self, ledger: &Ledger, id: &StatefulSetId) {
+        let mut conditions = self.conditions.iter_mut();
+        let Some(hosted) = conditions.find(|it| it.kind == ConditionType::Hosted) else {
+            return;
+        };
+
+        let previous = ledger
+            .holdings(id)
+            .into_iter()
+            .filter(|holding| holding.former);
+        let notes = previous.filter_map(|Holding { address, .. }| {
+            let pod = ledger.pod_using(address)?;
+            Some(format!(
+                "; {} keeps {address} until it is replaced",
+                pod.name
+            ))
+        });
+        hosted.message.extend(notes.take(NAMED_MAX));
+    }
+
     /// Merges this status with that of the StatefulSet's reservation on another network.
     #[must_use]
     pub fn joined(mut self, other: ReservationStatus) -> ReservationStatus {

@@ -161,6 +161,7 @@ pub fn build_desired_reservation(
         return Err(ListingUnknown);
     }
     status.put_hosted(&feedback.floating.list_for_set(key), times.now);
+    ledger.read(|rows| status.name_previous_floating_ips(rows, &id.on_network(LABEL)));
     let mut status = serde_json::to_value(status)
         .expect("a status holds only numbers, texts and lists, which are JSON");
     if let Some(refusal) = refusal {
@@ -216,7 +217,12 @@ fn is_antrea_mode(rows: &Rows) -> bool {
 /// enough.
 fn needs_reservation_object(rows: &Rows, id: &StatefulSetId, row: &ReservationRow) -> bool {
     let names_pools = row.spec.as_ref().is_some_and(|spec| !spec.pools.is_empty());
-    row.source == Source::Kubernetes && (names_pools || !rows.holdings_from(id, 0, 1).is_empty())
+
+    // The floating IPs that Pods ask for by themselves are not their StatefulSet's: R29.12.
+    let is_of_pods = id.is_floating() && row.uid.is_empty();
+    let holds_addresses = !is_of_pods && !rows.holdings_from(id, 0, 1).is_empty();
+
+    row.source == Source::Kubernetes && (names_pools || holds_addresses)
 }
 
 /// The time of the entry that first made the reservation wait, if the history goes back that far.

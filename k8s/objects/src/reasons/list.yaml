@@ -129,7 +129,7 @@ conditions:
     status: "False"
     reason: FloatingIP
     meaning: Some selected Pods leave from their floating IPs instead.
-    remedy: If that is unintended, close the floating pool to their Namespace.
+    remedy: If that is unintended, remove `holdfast.dev/floating-ip-pools` from their template. Closing the pool to their Namespace revokes no IP.
   - condition: AppliedToAll
     object: Egress
     status: "False"

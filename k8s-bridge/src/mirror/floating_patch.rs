@@ -1,0 +1,100 @@
+//! What a Pod shows of its floating IPs: two annotations, and its readiness gate's condition. Pure.
+
+use std::net::IpAddr;
+
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::reasons::ConditionReason;
+use holdfast_k8s_objects::{FLOATING_IP_GATE, Pod};
+use holdfast_k8s_status::cut_message;
+use holdfast_k8s_translate::annotations::{FIRST_FLOATING_IPS, FLOATING_IPS};
+use holdfast_k8s_translate::floating;
+use holdfast_statemachine::Name;
+use jiff::Timestamp;
+use kube::api::Patch;
+use serde_json::{Map, Value, json};
+
+/// The facts about one Pod.
+pub(super) struct FloatingPod<'a> {
+    pub(super) live: &'a Live,
+    pub(super) pod: &'a Pod,
+    /// Its floating IPs in the ledger.
+    pub(super) addresses: &'a [IpAddr],
+    /// Whether the ledger will never change them.
+    pub(super) is_pinned: bool,
+    /// Why they do not work, if they do not.
+    pub(super) state: &'a Result<(), String>,
+}
+
+impl FloatingPod<'_> {
+    /// The patch of its status subresource. `None` if the Pod is up to date.
+    pub(super) fn build_patch(&self, now: Timestamp) -> Option<Patch<Value>> {
+        let annotations = self.list_changed_annotations();
+        let Some(condition) = self.build_condition(now) else {
+            let body = json!({"metadata": {"uid": self.live.uid, "annotations": annotations}});
+            return (!annotations.is_empty()).then_some(Patch::Merge(body));
+        };
+
+        // Without the version, a stale cache or a deposed leader could close an open gate.
+        // A strategic merge leaves the kubelet's conditions alone.
+        Some(Patch::Strategic(json!({
+            "metadata": {"resourceVersion": self.live.resource_version, "annotations": annotations},
+            "status": {"conditions": [condition]},
+        })))
+    }
+
+    fn list_changed_annotations(&self) -> Map<String, Value> {
+        let mut wanted = vec![(FLOATING_IPS, floating::format_ips(self.addresses))];
+        if self.is_pinned {
+            let first = floating::format_first_ips(self.pod, self.addresses);
+            wanted.push((FIRST_FLOATING_IPS, first));
+        }
+
+        let present = &self.pod.metadata.annotations;
+        wanted
+            .into_iter()
+            .filter(|(key, value)| value.as_deref() != present.get(*key).map(Name::as_str))
+            .map(|(key, value)| (key.to_owned(), value.into()))
+            .collect()
+    }
+
+    /// `None` if the Pod lacks the gate, or its condition stays.
+    fn build_condition(&self, now: Timestamp) -> Option<Value> {
+        let progress = self.live.read_pod_progress().filter(|it| it.has_gate)?;
+
+        // An outage of the agents or of the controller must not empty a Service.
+        let had = floating::read_first_ips(self.pod);
+        let holds_all =
+            !self.addresses.is_empty() && had.iter().all(|it| self.addresses.contains(it));
+        if progress.is_gate_open && (holds_all || self.state.is_ok()) {
+            return None;
+        }
+
+        let (status, reason, message) = match self.state {
+            Ok(()) => {
+                let message = "the Pod's Node has begun to host its floating IPs".to_owned();
+                ("True", ConditionReason::HOSTED, message)
+            }
+            Err(why) => (
+                "False",
+                ConditionReason::NOT_HOSTED,
+                cut_message(why.clone()),
+            ),
+        };
+        let is_transition =
+            progress.gate_message.is_none() || progress.is_gate_open != self.state.is_ok();
+        if !is_transition && progress.gate_message.as_deref() == Some(&message) {
+            return None;
+        }
+
+        let mut condition = json!({
+            "type": FLOATING_IP_GATE,
+            "status": status,
+            "reason": reason.to_string(),
+            "message": message,
+        });
+        if is_transition {
+            condition["lastTransitionTime"] = format!("{now:.0}").into();
+        }
+        Some(condition)
+    }
+}
