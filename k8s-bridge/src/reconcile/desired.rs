@@ -221,7 +221,7 @@ impl Reconciler {
 
     fn compute_desired_for(&self, key: Key, live: &Arc<Live>) -> Option<Desired> {
         let (actions, unread) = self.translate_object(&key, live).unwrap_or_default();
-        let float = self.build_float_action(&key, live);
+        let float = self.build_floating_actions(&key, live);
         let import = self.build_import_action(live);
         let retention = self.build_retention_action(&key, live, import.is_some());
         // The identity comes first, because the Pod's own action may release its addresses.

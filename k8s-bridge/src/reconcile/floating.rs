@@ -1,55 +1,150 @@
 //! Keeps the ledger's record of a Pod with floating IPs current.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
 use holdfast_k8s_client::Live;
-use holdfast_k8s_objects::Object;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_k8s_translate::{floating, pod_is_gone};
+use holdfast_k8s_objects::{Object, Pod, StatefulSet};
+use holdfast_k8s_translate::annotations::{FIXED, FLOATING_POOLS};
+use holdfast_k8s_translate::{ObjectLookup, floating, pod_is_gone};
+use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::{Action, Ledger, Name};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tracing::debug;
 
 use super::reconciler::Reconciler;
 use crate::events::floating::UNSUPPORTED;
 
-impl Reconciler {
-    pub(super) fn build_float_action(&self, key: &Key, live: &Live) -> Option<Action> {
-        let Ok(object @ Object::Pod(pod)) = &live.object else {
-            return None;
-        };
-        // A Pod keeps its floating IPs until it ends, whatever becomes of its annotation.
-        let is_recorded = || {
-            self.ledger
-                .read(|ledger| ledger.tables().floating().contains_key(&live.uid))
-        };
-        if !floating::is_requested(pod) && !is_recorded() {
-            return None;
-        }
+/// How far the watch of StatefulSets is expected to lag behind that of Pods. If it lags more, the
+/// ordinal keeps the IP that its Pod got first, which may lie outside the block.
+const TEMPLATE_WAIT: Duration = Duration::from_secs(2);
+const TEMPLATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-        self.queues.floating.add(key.clone());
-        if pod_is_gone(pod)
+/// The Pods that ask for more than their reservations, each with its UID and since when.
+#[derive(Default)]
+pub(super) struct TemplateWaits(Mutex<BTreeMap<Key, (Name, Instant)>>);
+
+impl TemplateWaits {
+    /// How long a Pod has waited. The first call begins its wait.
+    fn measure_wait(&self, pod: &Key, uid: &Name) -> Duration {
+        let mut all = self.0.lock();
+        if let Some((_, since)) = all.get(pod).filter(|(waiting, _)| waiting == uid) {
+            return since.elapsed();
+        }
+        all.insert(pod.clone(), (uid.clone(), Instant::now()));
+        Duration::ZERO
+    }
+
+    pub(super) fn remove(&self, pod: &Key) {
+        self.0.lock().remove(pod);
+    }
+}
+
+/// Whether a StatefulSet asks for the same floating IPs for an ordinal as this Pod.
+fn matches_template(pod: &Pod, set: &StatefulSet, ordinal: u32) -> bool {
+    let position = ordinal.checked_sub(set.spec.ordinals.start);
+    let is_desired = position.is_some_and(|position| position < set.spec.replicas.unwrap_or(1));
+
+    let template = &set.spec.template.metadata.annotations;
+    let is_same = |key: &&str| template.get(*key) == pod.metadata.annotations.get(*key);
+    is_desired && [FLOATING_POOLS, FIXED].iter().all(is_same)
+}
+
+impl Reconciler {
+    /// The actions that give a Pod its floating IPs and record where it runs, or that release them.
+    pub(super) fn build_floating_actions(&self, key: &Key, live: &Live) -> Vec<Action> {
+        let Ok(object @ Object::Pod(pod)) = &live.object else {
+            return Vec::new();
+        };
+
+        // A Pod keeps its floating IPs until it ends, whatever becomes of its annotation.
+        let is_floating = floating::is_requested(pod)
+            || self
+                .ledger
+                .read(|ledger| ledger.is_floating_pod(&key.namespace, &key.name, &live.uid));
+        if is_floating || live.read_pod_progress().is_some() || self.feedback.floating.contains(key)
+        {
+            self.queues.floating.add(key.clone());
+        }
+        if !is_floating
+            || pod_is_gone(pod)
             || self.is_terminating_on_fenced_node(live)
             || !self.ledger.read(Ledger::supports_floating_ips)
         {
-            return None;
+            self.waiting_rivals.remove(key);
+            return Vec::new();
         }
 
         let namespace = self.objects.cache.namespace(&key.namespace);
         let mut float = floating::translate_pod(pod, object, namespace.as_ref(), &*self.objects)
             .unwrap_or_else(|_| floating::locate_pod(pod));
-        let held_pools: Vec<_> = self.ledger.read(|ledger| {
-            let held = ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid);
-            held.iter()
-                .filter_map(|address| Some(ledger.tables().grants().get(address)?.pool.name))
-                .collect()
-        });
+        let held = self
+            .ledger
+            .read(|ledger| ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid));
 
-        // Its next sandbox must be recorded even if its request would be rejected by now.
-        if !held_pools.is_empty() {
-            float.addresses.clear();
+        // Kubernetes itself ensures that no two Pods compete for an ordinal.
+        let may_yield = float.pod.ordinal.is_none()
+            && self
+                .ledger
+                .read(|ledger| ledger.pins_floating_ips() && !ledger.is_bound(&live.uid));
+        if !may_yield {
+            self.waiting_rivals.remove(key);
+        } else if let Some(releases) = self.plan_yield(key, live, pod, &float, &held) {
+            return releases;
         }
+
+        // The annotation outlasts a yield, and the loss of the ledger.
+        let known = floating::merge_by_family(&held, &floating::read_first_ips(pod));
+        if !known.is_empty() {
+            float.addresses = floating::merge_by_family(&known, &float.addresses);
+        } else if self.is_ahead_of_reservation(key, pod, &float) {
+            debug!("waiting for the StatefulSet's floating reservation");
+            return Vec::new();
+        }
+
+        // Its next sandbox must be recorded even if its annotation is gone or invalid by now.
         if float.pools.is_empty() {
-            float.pools = held_pools;
+            float.pools = self.list_pools_of(&held);
         }
-        (!float.pools.is_empty()).then_some(Action::Float(float))
+        Vec::from_iter((!float.pools.is_empty()).then_some(Action::Float(float)))
+    }
+
+    fn list_pools_of(&self, addresses: &[IpAddr]) -> Vec<Name> {
+        self.ledger.read(|ledger| {
+            let grants = addresses
+                .iter()
+                .filter_map(|address| ledger.tables().grants().get(address));
+            grants.map(|grant| grant.pool.name).collect()
+        })
+    }
+
+    /// Whether a Pod would get a single IP, although its StatefulSet may be about to get a block.
+    fn is_ahead_of_reservation(&self, key: &Key, pod: &Pod, float: &Float) -> bool {
+        let Some((id, ordinal)) = &float.pod.ordinal else {
+            return false;
+        };
+        if !self
+            .ledger
+            .read(|ledger| ledger.needs_unreserved_floating_ips(float))
+        {
+            self.template_waits.remove(key);
+            return false;
+        }
+
+        if self.template_waits.measure_wait(key, &float.pod.uid) < TEMPLATE_WAIT {
+            self.queues
+                .reconcile
+                .add_after(key.clone(), TEMPLATE_POLL_INTERVAL);
+            return true;
+        }
+        match self.objects.object(&Key::stateful_set(id)) {
+            Some(Object::StatefulSet(set)) => matches_template(pod, &set, *ordinal),
+            _ => true,
+        }
     }
 
     /// The lease fences such a Pod, so its release need not wait for the state of its Node.

@@ -3,6 +3,7 @@
 //! - Desired state: `desired` translates objects into actions, and `readiness` decides whether a
 //!   Node is ready. `import` adds the addresses that Pods have from another IPAM. `ipam_claims`
 //!   decides which IPs a claim requests, and `retained_pods` whether a Pod's IPs outlive it.
+//!   `floating` requests a Pod's floating IPs, and `floating_rivals` takes them away early.
 //! - Before any allocation: `recorded` sets aside the IPs that returning objects record, and
 //!   `named_addresses` and `service_addresses` withhold those that other objects name.
 //!   `stale_records` frees recorded IPs again, and `pool_access` says who may mark a pool's IPs.
@@ -25,6 +26,7 @@ mod cilium;
 mod confirmed;
 mod desired;
 mod floating;
+mod floating_rivals;
 mod import;
 mod ipam_claims;
 mod lost_pods;

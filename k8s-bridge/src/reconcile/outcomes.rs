@@ -39,7 +39,7 @@ impl Reconciler {
         match &live.object {
             Ok(Object::Pod(pod)) => {
                 self.warn_if_address_unused(&desired.key, live, pod);
-                if matches!(desired.action, Action::Float(_)) {
+                if live.read_pod_progress().is_some() {
                     self.queues.floating.add(desired.key.clone());
                 }
                 if matches!(desired.action, Action::Adopt(_)) {
@@ -186,6 +186,8 @@ impl Reconciler {
         if self.feedback.floating.contains(key) {
             self.queues.floating.add(key.clone());
         }
+        self.template_waits.remove(key);
+        self.waiting_rivals.remove(key);
         self.misaddressed.remove(key);
         self.unobserved_pods.remove(key);
         self.importing.remove(key);

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use super::floating::TemplateWaits;
+use super::floating_rivals::WaitingRivals;
 use super::pod_checks::PodChecks;
 use super::readiness::Readiness;
 use super::service_addresses::AddressesByService;
@@ -30,6 +32,8 @@ pub struct Reconciler {
     pub(super) importing: SeenSet,
     /// IPAMClaims whose empty `status.ips` has been acted on.
     pub(super) cleared_claims: SeenSet,
+    pub(super) template_waits: TemplateWaits,
+    pub(super) waiting_rivals: WaitingRivals,
     /// The IPs of the Services, once they are listed.
     pub(super) services: tokio::sync::Mutex<Option<AddressesByService>>,
 }
@@ -54,6 +58,8 @@ impl Reconciler {
             unobserved_pods: SeenSet::default(),
             importing: SeenSet::default(),
             cleared_claims: SeenSet::default(),
+            template_waits: TemplateWaits::default(),
+            waiting_rivals: WaitingRivals::default(),
             services: tokio::sync::Mutex::default(),
         }
     }

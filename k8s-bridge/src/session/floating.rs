@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use holdfast_k8s_client::{list_all, pause};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
-use holdfast_k8s_translate::{annotations, floating};
+use holdfast_k8s_translate::{ObjectLookup, annotations, floating};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::floating::{Float, LABEL};
@@ -126,7 +126,14 @@ impl FloatingImport<'_> {
         // The reconciler repeats these later, and reports their rejections.
         let mut actions = Vec::new();
         for mut float in pods {
-            float.addresses.clear();
+            // Without its request, a Pod could get an IP of the backup's template for life.
+            if !self.ledger.read(Ledger::pins_floating_ips) {
+                float.addresses.clear();
+            } else if float.addresses.is_empty()
+                || skipped.iter().any(|(pod, _)| *pod == to_key(&float))
+            {
+                continue;
+            }
             actions.push(Action::Float(float));
         }
         self.propose_in_entries(actions).await?;
@@ -142,9 +149,11 @@ impl FloatingImport<'_> {
                 continue;
             }
 
-            // Its ordinal takes them over afterwards: R29.4.
+            // Below cluster version 6, its ordinal takes them over afterwards: R29.4.
             let mut request = float.clone();
-            request.pod.ordinal = None;
+            if !self.ledger.read(Ledger::pins_floating_ips) {
+                request.pod.ordinal = None;
+            }
             match self.ledger.preview(&Action::Float(request.clone())).await {
                 Ok(_) => allowed.push(request),
                 Err(rejection) => skipped.push(describe_skipped(float, &rejection.to_string())),
@@ -166,12 +175,13 @@ impl FloatingImport<'_> {
     }
 
     /// The release of a Pod with other addresses waits for its Node's state, and so for the end of
-    /// the adoption. Its floating IPs need not, because the lease fences them.
+    /// the adoption. Its floating IPs need not, because the lease fences them. A Pod that has
+    /// yielded them since the backup counts as vanished.
     async fn revoke_from_vanished_pods(&self) -> Result<(), Deposed> {
         let revocations = self.ledger.read(|ledger| {
             let vanished = ledger.list_floating_ips().into_iter().filter(|ip| {
                 let key = Key::pod(&ip.pod.namespace, &ip.pod.name);
-                self.objects.cache.uid(&key).as_ref() != Some(ip.uid)
+                self.objects.cache.uid(&key).as_ref() != Some(ip.uid) || self.has_yielded(&key)
             });
             vanished
                 .filter_map(|ip| {
@@ -185,6 +195,17 @@ impl FloatingImport<'_> {
                 .collect()
         });
         self.propose_in_entries(revocations).await.map(drop)
+    }
+
+    fn has_yielded(&self, key: &Key) -> bool {
+        let Some(Object::Pod(pod)) = self.objects.cache.object(key) else {
+            return false;
+        };
+        !floating::read_first_ips(&pod).is_empty()
+            && !pod
+                .metadata
+                .annotations
+                .contains_key(annotations::FLOATING_IPS)
     }
 
     fn list_vanished_pods(&self) -> Vec<Key> {
@@ -218,10 +239,16 @@ impl FloatingImport<'_> {
         let mut float =
             floating::translate_pod(pod, object, namespace.as_ref(), self.objects).ok()?;
 
-        // A restored or copied Pod has the annotation of the original.
-        let written = pod.metadata.annotations.get(annotations::FLOATING_IPS);
+        // A restored or copied Pod has the annotations of the original. Only one of them has a UID.
+        let written = &pod.metadata.annotations;
+        let is_original = if written.contains_key(annotations::FIRST_FLOATING_IPS) {
+            !floating::read_first_ips(pod).is_empty()
+        } else {
+            pod.has_sandbox()
+        };
         float.addresses = written
-            .filter(|_| pod.has_sandbox())
+            .get(annotations::FLOATING_IPS)
+            .filter(|_| is_original)
             .and_then(|list| annotations::fixed(list).ok())
             .unwrap_or_default();
         Some(float)
@@ -278,6 +305,10 @@ fn parse_block(block: &Value) -> Option<impl Iterator<Item = (PoolId, u32, IpAdd
 fn is_served(ledger: &Ledger, float: &Float) -> bool {
     let pod = &float.pod;
     match &pod.ordinal {
+        Some((id, ordinal)) if ledger.pins_floating_ips() => {
+            let held = ledger.addresses_of_ordinal(id, *ordinal);
+            float.addresses.iter().all(|address| held.contains(address))
+        }
         Some((id, ordinal)) => !ledger.addresses_of_ordinal(id, *ordinal).is_empty(),
         None => ledger.is_floating_pod(&pod.namespace, &pod.name, &pod.uid),
     }
@@ -295,7 +326,13 @@ fn take_contested(requests: &mut Vec<Float>) -> Vec<Float> {
     requests.extract_if(.., is_contested).collect()
 }
 
+fn to_key(float: &Float) -> Key {
+    Key::pod(&float.pod.namespace, &float.pod.name)
+}
+
 fn describe_skipped(float: &Float, why: &str) -> (Key, String) {
-    let pod = Key::pod(&float.pod.namespace, &float.pod.name);
-    (pod, format!("{}: {why}", annotations::FLOATING_IPS))
+    (
+        to_key(float),
+        format!("{}: {why}", annotations::FLOATING_IPS),
+    )
 }

@@ -1,0 +1,166 @@
+//! Decides when a Pod outside a StatefulSet gives up its floating IPs before it ends.
+//!
+//! A wrong decision never gives an IP two hosts: the gateway assigns it to the next Node only after
+//! the previous one has released it, or its lease has expired.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::reasons::ConditionReason;
+use holdfast_k8s_objects::{Kind, Pod};
+use holdfast_k8s_status::Refusal;
+use holdfast_statemachine::command::{Kubelet, OwnerRef, ReleaseGrant};
+use holdfast_statemachine::floating::Float;
+use holdfast_statemachine::{Action, Name};
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use tracing::info;
+
+use super::reconciler::Reconciler;
+
+/// How often a terminating Pod is checked. No watch reports that its deletion has become overdue.
+const OVERDUE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What makes two Pods of a Namespace compete for one IP.
+#[derive(PartialEq)]
+struct Claim {
+    identity: Option<Name>,
+    fixed: Vec<IpAddr>,
+}
+
+impl Claim {
+    /// `None` if any IP will do for the Pod.
+    fn from_request(float: &Float) -> Option<Claim> {
+        let identity = float.identity.as_ref().map(|it| it.name.clone());
+        let fixed = float.addresses.clone();
+        (identity.is_some() || !fixed.is_empty()).then_some(Claim { identity, fixed })
+    }
+
+    fn competes_with(&self, other: &Claim) -> bool {
+        (self.identity.is_some() && self.identity == other.identity)
+            || self.fixed.iter().any(|it| other.fixed.contains(it))
+    }
+}
+
+/// The Pods that run, and wait for a particular floating IP.
+#[derive(Default)]
+pub(super) struct WaitingRivals(Mutex<BTreeMap<Key, Claim>>);
+
+impl WaitingRivals {
+    pub(super) fn remove(&self, pod: &Key) {
+        self.0.lock().remove(pod);
+    }
+
+    /// Returns whether that is a change.
+    fn insert(&self, pod: &Key, claim: Claim) -> bool {
+        let mut all = self.0.lock();
+        let is_new = all.get(pod) != Some(&claim);
+        all.insert(pod.clone(), claim);
+        is_new
+    }
+
+    fn find_rival(&self, namespace: &Name, claim: &Claim) -> Option<Key> {
+        self.0
+            .lock()
+            .range(Key::pod(namespace, &Name::default())..)
+            .take_while(|(pod, _)| pod.namespace == *namespace)
+            .find(|(_, other)| claim.competes_with(other))
+            .map(|(pod, _)| pod.clone())
+    }
+}
+
+impl Reconciler {
+    /// The releases of a Pod that must have no floating IP now. `None` if it may have them.
+    pub(super) fn plan_yield(
+        &self,
+        key: &Key,
+        live: &Live,
+        pod: &Pod,
+        request: &Float,
+        held: &[IpAddr],
+    ) -> Option<Vec<Action>> {
+        let progress = live.read_pod_progress().unwrap_or_default();
+        let deadline = pod.metadata.deletion_timestamp;
+        let is_node_ready = self.is_kubelet_ready(request.node.as_ref());
+
+        // The status of a Pod on an unready Node says nothing about the present.
+        let is_waiting =
+            held.is_empty() && progress.is_running && is_node_ready && deadline.is_none();
+        self.update_rival(key, Claim::from_request(request).filter(|_| is_waiting));
+
+        if let Some(deadline) = deadline {
+            // No kubelet will finish the deletion, and Kubernetes has replaced the Pod by now.
+            let is_overdue = !is_node_ready && deadline <= Timestamp::now();
+            if is_overdue || held.is_empty() {
+                let why = "its deletion is overdue on an unready Node";
+                return Some(self.build_releases(key, live, held, why));
+            }
+            self.queues
+                .reconcile
+                .add_after(key.clone(), OVERDUE_CHECK_INTERVAL);
+        }
+
+        // A container that has started may have announced the IP.
+        let claim = Claim::from_request(request).filter(|_| !progress.has_started)?;
+        let rival = self.waiting_rivals.find_rival(&key.namespace, &claim)?;
+
+        let message =
+            format!("it has not started, and yields its floating IP to {rival}, which runs");
+        let releases = self.build_releases(key, live, held, &message);
+        if releases.is_empty() {
+            let refusal = Refusal {
+                reason: ConditionReason::NOT_HOSTED,
+                message,
+                generation: live.generation,
+            };
+            self.record_refusal(key, live, refusal);
+        }
+        Some(releases)
+    }
+
+    fn is_kubelet_ready(&self, node: Option<&Name>) -> bool {
+        self.ledger.read(|ledger| {
+            let row = node.and_then(|node| ledger.tables().nodes().get(node));
+            row.is_some_and(|row| row.kubelet == Kubelet::Ready)
+        })
+    }
+
+    /// Records what a running Pod waits for, and queues the Pods that may have to yield to it.
+    fn update_rival(&self, key: &Key, claim: Option<Claim>) {
+        let Some(claim) = claim else {
+            return self.waiting_rivals.remove(key);
+        };
+
+        // Most Pods get their IPs at the first attempt, and need no search.
+        if self.feedback.refusal(key).is_none() || !self.waiting_rivals.insert(key, claim) {
+            return;
+        }
+
+        let cache = &self.objects.cache;
+        let mut unstarted = cache.keys_in_namespace(Kind::Pod, &key.namespace);
+        unstarted.retain(|pod| {
+            let progress = cache.get(pod).and_then(|live| live.read_pod_progress());
+            progress.is_some_and(|progress| !progress.has_started)
+        });
+        self.queues.reconcile.add_all(unstarted);
+    }
+
+    /// Each command names one grant by its revision, so the IPs of the Pod's interfaces stay.
+    fn build_releases(&self, key: &Key, live: &Live, held: &[IpAddr], why: &str) -> Vec<Action> {
+        let build_release = |address: &IpAddr| {
+            let grant = self
+                .ledger
+                .read(|ledger| ledger.tables().grants().get(address))?;
+            info!(object = %key, %address, why, "releasing a Pod's floating IP");
+            Some(Action::ReleaseGrant(ReleaseGrant {
+                owner: OwnerRef::Pod(key.namespace.clone(), key.name.clone()),
+                uid: live.uid.clone(),
+                revision: Some(grant.stamp.revision),
+            }))
+        };
+        held.iter().filter_map(build_release).collect()
+    }
+}
