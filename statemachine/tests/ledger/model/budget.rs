@@ -268,12 +268,24 @@ impl Model {
         let work = self.reservations[id].pending.expect("there is work to do");
         let mut served = None;
         if let Some(spec) = self.spec(id).filter(|_| work.plan) {
-            let stopped = !self.return_to_ordinals(id, &spec) || !self.restore_former(id);
-            let done = if stopped {
+            let has_returned = self.return_to_ordinals(id, &spec);
+            let unrestored = self.grants.clone();
+            let stopped = !has_returned || !self.restore_former(id);
+            let mut done = if stopped {
                 None
             } else {
                 Some(self.serve(id)).filter(|served| !served.stopped)
             };
+
+            // R5.27
+            for waiting in done.iter_mut().flat_map(|served| &mut served.waiting) {
+                if let Waiting::AddressHeld { address, by } = waiting
+                    && let Some(grant) = unrestored.get(address)
+                {
+                    by.clone_from(&grant.holder);
+                }
+            }
+
             self.spent += u64::from(spec.replicas) / 64;
             if done.is_none() {
                 self.record_waiting(id, vec![Waiting::Queued]);

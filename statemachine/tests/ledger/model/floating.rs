@@ -35,10 +35,10 @@ impl Model {
     }
 
     /// R29.7
-    pub(super) fn end_floating(&mut self) {
-        let mut rows = std::mem::take(&mut self.floating);
-        rows.retain(|uid, _| self.floats(uid));
-        self.floating = rows;
+    pub(super) fn end_floating(&mut self, uid: &Name) {
+        if !self.floats(uid) {
+            self.floating.remove(uid);
+        }
     }
 
     /// R29.3 to R29.6

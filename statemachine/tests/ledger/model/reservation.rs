@@ -423,7 +423,7 @@ impl Model {
             .expect("a Pod is bound to it");
         let bound = row.pod.take().expect("a Pod is bound to it");
         self.running.retain(|_, row| row.uid != bound.pod.uid);
-        self.end_floating();
+        self.end_floating(&bound.pod.uid);
         self.emit(Event::Unbound {
             id: id.clone(),
             ordinal,

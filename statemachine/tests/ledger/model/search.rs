@@ -163,7 +163,9 @@ impl Model {
                 },
             );
         }
-        self.end_floating();
+        if let Holder::Pod { pod, .. } = &holder {
+            self.end_floating(&pod.uid);
+        }
         self.emit(Event::Released {
             address,
             pool: pool.clone(),
