@@ -423,7 +423,7 @@ pub fn sweep_inbound(
     before: Option<&FloatingPlan>,
 ) -> io::Result<()> {
     let fenced = plan.fenced_networks();
-    let stale = Entry::list(netlink, |connection| {
+    let mut stale = Entry::list(netlink, |connection| {
         let address = connection.original_destination.ip();
         let target = plan.floating.targets.get(&address);
         let may_be_stale = match before {
@@ -434,6 +434,14 @@ pub fn sweep_inbound(
         };
         may_be_stale && target != Some(&connection.server.ip())
     })?;
+
+    // A client that reaches another Node's floating IP by the LAN rightly has no DNAT here.
+    stale.retain(|entry| {
+        let address = entry.connection.original_destination.ip();
+        let goes_by_lan =
+            entry.connection.server.ip() == address && !plan.exits.contains_key(&address);
+        !(goes_by_lan && entry.is_answered)
+    });
     Entry::remove_all(netlink, &stale)
 }
 
@@ -449,7 +457,12 @@ fn look_up_connection<'a, T>(
 /// Whether conntrack took a server's reply for a new connection, as it does while the Node has no
 /// rules. Such an entry occupies a Pod's port, and NAT would move the Pod into another's block.
 fn is_reply_tracked_as_new(plan: &Plan, egress_ips: &Networks, connection: &Connection) -> bool {
-    egress_ips.contains(connection.server.ip()) && !plan.internal.contains(connection.client.ip())
+    let server = connection.server.ip();
+
+    // A floating IP takes connections from any address, so `sweep_inbound` judges those.
+    egress_ips.contains(server)
+        && !plan.internal.contains(connection.client.ip())
+        && !plan.floating.targets.contains_key(&server)
 }
 
 /// Whether the previous Egress Node chose the connection's port. The port that it has here may have

@@ -21,6 +21,7 @@ pub const UDP: u8 = 17;
 
 const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
+const CTA_STATUS: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
 const CTA_NAT_SRC: u16 = 6;
 const CTA_TIMEOUT: u16 = 7;
@@ -34,6 +35,7 @@ const CTA_PROTO_DST_PORT: u16 = 3;
 const CTA_PROTOINFO_TCP: u16 = 1;
 const CTA_PROTOINFO_TCP_STATE: u16 = 1;
 const CTA_PROTOINFO_TCP_FLAGS: [u16; 2] = [4, 5];
+const IPS_SEEN_REPLY: u32 = 2;
 const TCP_CONNTRACK_ESTABLISHED: u8 = 3;
 const TCP_CONNTRACK_CLOSE_WAIT: u8 = 5;
 const IP_CT_TCP_FLAG_BE_LIBERAL: u8 = 8;
@@ -57,6 +59,8 @@ pub struct Connection {
 /// A conntrack entry in the kernel.
 pub struct Entry {
     pub connection: Connection,
+    /// Whether a packet has passed in the reply direction.
+    pub is_answered: bool,
     /// The original tuple, as the kernel encodes it.
     tuple: Vec<u8>,
 }
@@ -74,6 +78,9 @@ impl Entry {
                 let (connection, tuple) = parse_entry(Attributes::from_netfilter(payload))?;
                 is_wanted(&connection).then(|| Entry {
                     connection,
+                    is_answered: Attributes::from_netfilter(payload)
+                        .get_array(CTA_STATUS)
+                        .is_some_and(|status| u32::from_be_bytes(status) & IPS_SEEN_REPLY != 0),
                     tuple: tuple.0.to_vec(),
                 })
             },
