@@ -27,6 +27,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         .btree_map(".holdfast")
         .bytes(".holdfast.raft.v1")
         .type_attribute(".holdfast.raft.v1.Vitals", "#[non_exhaustive]")
+        .type_attribute(".holdfast.v1.AgentMessage", "#[non_exhaustive]")
+        .type_attribute(".holdfast.v1.LeaderMessage", "#[non_exhaustive]")
+        .type_attribute(".holdfast.v1.ReportExtension", "#[non_exhaustive]")
+        .type_attribute(".holdfast.v1.OrderExtension", "#[non_exhaustive]")
         .include_file("packages.rs")
         .compile_fds_with_config(set, config)?;
     Ok(())

@@ -10,6 +10,12 @@ use ring::hmac;
 
 use crate::v1;
 
+/// How long a floating IP outlasts its agent's last heartbeat. Leaders wait by this constant, so a
+/// longer lease needs a new field on the wire.
+pub const LONG_LEASE: Duration = Duration::from_secs(40);
+/// The same for an agent that restarts.
+pub const LONG_RESTART_LEASE: Duration = Duration::from_mins(5);
+
 /// The source ports are split into at most 2^11 blocks.
 pub const PORT_DEPTH_MAX: u32 = 11;
 /// The upper half of the ports, which belongs to no Pod. An Egress Node uses one half of this

@@ -11,6 +11,7 @@ pub mod gateway;
 pub mod host;
 pub mod pace;
 pub mod sandbox;
+mod session;
 mod timestamp;
 pub mod tls;
 pub mod topology;
