@@ -65,6 +65,14 @@ impl Session {
     pub const HOLDS_MAX: usize = 1024;
 }
 
+/// No Node's name has a slash.
+pub(crate) const LONG_LEASE_SUFFIX: &str = "/floating";
+
+/// The name under which [`PutSessions`] records the long lease of a Node's floating IPs: R22.13.
+pub fn name_long_lease(node: &str) -> Name {
+    format!("{node}{LONG_LEASE_SUFFIX}").into()
+}
+
 /// The state of an agent with a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionState {

@@ -9,13 +9,14 @@ use super::rejections::check_at_most;
 use crate::Name;
 use crate::change::Event;
 use crate::outcome::{Outcome, Rejection};
-use crate::session::{Liveness, PutSessions, Session, SessionState};
+use crate::rules::leases_floating_ips_longer;
+use crate::session::{LONG_LEASE_SUFFIX, Liveness, PutSessions, Session, SessionState};
 
 /// Limits the size of the command, and so the work of its entry: R22.6.
-fn check_bounds(put: &PutSessions) -> Result<(), Rejection> {
+fn check_bounds(ledger: &Ledger, put: &PutSessions) -> Result<(), Rejection> {
     check_at_most("sessions", put.sessions.len(), PutSessions::MAX, "sessions")?;
     for (node, session) in &put.sessions {
-        check_node_name("node", node)?;
+        check_node_name("node", ledger.parse_long_lease(node).unwrap_or(node))?;
         let Some(session) = session else { continue };
         check_at_most("boot", session.boot.len(), TEXT_MAX, "bytes")?;
         if let SessionState::Restarting { holds } = &session.state {
@@ -33,7 +34,20 @@ impl Ledger {
 
     /// All sessions, by the name of the Node. The Node need not be declared: R22.2.
     pub fn sessions(&self) -> impl Iterator<Item = (&Name, &Session)> {
-        self.tables().sessions().iter()
+        let rows = self.tables().sessions().iter();
+        rows.filter(|(name, _)| self.parse_long_lease(name).is_none())
+    }
+
+    /// The records of the long leases of floating IPs, by the name of the Node: R22.13.
+    pub fn long_leases(&self) -> impl Iterator<Item = (&str, &Session)> {
+        let rows = self.tables().sessions().iter();
+        rows.filter_map(|(name, record)| Some((self.parse_long_lease(name)?, record)))
+    }
+
+    /// The Node whose long lease has this name.
+    fn parse_long_lease<'a>(&self, name: &'a str) -> Option<&'a str> {
+        name.strip_suffix(LONG_LEASE_SUFFIX)
+            .filter(|_| leases_floating_ips_longer(self.tables().clock().rules))
     }
 
     /// The session of a Node, if it has one.
@@ -43,7 +57,7 @@ impl Ledger {
 
     /// Sets what makes a Node live, and replaces the session of each listed Node: R22.4, R22.5.
     pub(super) fn put_sessions(&mut self, put: &PutSessions) -> Result<Outcome, Rejection> {
-        check_bounds(put)?;
+        check_bounds(self, put)?;
         self.set_liveness(put.liveness);
         for (node, session) in put.sessions.iter().cloned().collect::<BTreeMap<_, _>>() {
             self.set_session(node, session);
@@ -63,6 +77,16 @@ impl Ledger {
         if old == session.as_ref() {
             return;
         }
+
+        // Only the next leader reads this record, and it changes with each floating Pod.
+        if self.parse_long_lease(&node).is_some() {
+            match session {
+                Some(record) => self.put(node, record),
+                None => _ = self.remove::<Session>(&node),
+            }
+            return;
+        }
+
         let is_new = old.is_none();
         self.node_causes
             .insert(node.clone(), self.now.cause.clone());

@@ -1,11 +1,11 @@
 //! Agent sessions, and their effect on egress IP placement.
 
 use holdfast_statemachine::change::MoveReason;
-use holdfast_statemachine::command::{Drain, Pin, PutNode, PutSettings};
+use holdfast_statemachine::command::{Drain, Pin, PutNode, PutSettings, RaiseRules};
 use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::row::Policy;
 use holdfast_statemachine::session::SessionState::{Active, Restarting, Vanished, Withdrawn};
-use holdfast_statemachine::session::{Liveness, PutSessions, Session};
+use holdfast_statemachine::session::{Liveness, PutSessions, Session, name_long_lease};
 use holdfast_statemachine::{Action, Adopt, Cause, Event, Key, Ledger, Mode, Rejection, Row};
 
 use crate::fixture::{
@@ -285,4 +285,33 @@ fn nodes_without_agents_are_counted() {
         .explain_address(ip("1.1.1.1"))
         .expect("it is held");
     assert_eq!((why.no_agent, why.not_ready, why.eligible), (2, 0, 0));
+}
+
+/// R22.13
+#[test]
+fn a_long_lease_is_no_session_and_outlasts_one() {
+    let mut fixture = fixture::<Ledger>(Liveness::Session);
+    fixture.act(Action::RaiseRules(RaiseRules { to: 6 }));
+    let longest = "n".repeat(253);
+    let [of_a, of_longest] = ["a", &longest].map(name_long_lease);
+
+    fixture.act(sessions(
+        Liveness::Session,
+        &[
+            ("a", None),
+            (&of_a, Some(restarting())),
+            (&of_longest, Some(restarting())),
+        ],
+    ));
+    assert_eq!(fixture.machine.sessions().count(), 1);
+    assert_eq!(why_not_a(&mut fixture), Some(Ineligible::NoAgent));
+
+    fixture.act(sessions(Liveness::Session, &[(&of_longest, None)]));
+    assert!(
+        fixture
+            .machine
+            .long_leases()
+            .map(|(node, _)| node)
+            .eq(["a"])
+    );
 }
