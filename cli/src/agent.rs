@@ -11,7 +11,9 @@ use holdfast_api::host::{EndpointUrl, HostPort};
 use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
 use holdfast_api::{Access, Client};
 use holdfast_k8s_translate::duration;
-use holdfast_node::{Check, GatewayOptions, Installation, Options, Replicas, Task};
+use holdfast_node::{
+    Check, FloatingOptions, GatewayOptions, Installation, Options, Replicas, Task,
+};
 use holdfast_server::logging::{self, Format};
 use holdfast_server::serve::Signals;
 use holdfast_statemachine::address;
@@ -22,6 +24,7 @@ use crate::agent_removal::{DaemonSetName, Removal};
 use crate::commands::parse_object_name;
 use crate::failure::Failure;
 
+const DEFAULT_RESTART_LEASE: Duration = Duration::from_mins(1);
 const CHECKS: [(&str, Check); 5] = [
     ("plugins", Check::Plugins),
     ("uplink", Check::Uplink),
@@ -231,15 +234,21 @@ struct GatewayArgs {
     #[arg(value_parser = ["block", "keep"], requires = "egress_gateway")]
     source_ports: String,
     /// How long the Node keeps its egress IPs while the agent restarts, up to 10m and capped by the
-    /// controller's --egress-restart-lease. With 0s, a stopping agent releases them
+    /// controller's --egress-restart-lease. With 0s, a stopping agent releases them. If set, it also
+    /// replaces the 5m of floating IPs [default: 60s]
+    #[arg(long, env = "HOLDFAST_RESTART_LEASE", value_name = "DURATION")]
+    #[arg(value_parser = parse_restart_lease, requires = "egress_gateway")]
+    restart_lease: Option<Duration>,
+    /// long: floating IPs outlast a crashed or cut-off agent by 40s and its restart by 5m, and wait
+    /// as long before they leave a silent Node; short: they have the leases of egress IPs
     #[arg(
         long,
-        env = "HOLDFAST_RESTART_LEASE",
-        value_name = "DURATION",
-        default_value = "60s"
+        env = "HOLDFAST_FLOATING_LEASE",
+        value_name = "LENGTH",
+        default_value = "long"
     )]
-    #[arg(value_parser = parse_restart_lease, requires = "egress_gateway")]
-    restart_lease: Duration,
+    #[arg(value_parser = ["long", "short"], requires = "egress_gateway")]
+    floating_lease: String,
     /// The UDP port of the VXLAN tunnel; it must be the same on all Nodes
     #[arg(
         long,
@@ -293,6 +302,13 @@ struct GatewayArgs {
 }
 
 impl GatewayArgs {
+    fn build_floating_options(&self) -> FloatingOptions {
+        let mut options = FloatingOptions::default();
+        options.has_long_lease = self.floating_lease == "long";
+        options.has_long_restart_lease = self.restart_lease.is_none();
+        options
+    }
+
     fn into_options(self) -> Option<GatewayOptions> {
         self.egress_gateway.then_some(GatewayOptions {
             is_cilium_mode: self.egress_cilium,
@@ -303,7 +319,7 @@ impl GatewayArgs {
             keeps_without_quorum: self.lease_without_quorum == "keep",
             asks_witnesses: self.lease_without_quorum == "witnesses",
             keeps_source_ports: self.source_ports == "keep",
-            restart_lease: self.restart_lease,
+            restart_lease: self.restart_lease.unwrap_or(DEFAULT_RESTART_LEASE),
             tunnel_port: self.tunnel_port,
             tunnel_vni: self.tunnel_vni,
             mark_mask: self.mark_mask,
@@ -455,6 +471,7 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
             .then(|| (installation.clone(), args.agent_dir.clone())),
         gateway: may_remove_gateway.then(|| args.run_dir.clone()),
     });
+    let floating = args.gateway.build_floating_options();
     let options = Options {
         node,
         replicas: Replicas {
@@ -473,7 +490,7 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         let signal = signals.next().await;
         info!(signal, "stopping");
     };
-    holdfast_node::run(options, Box::pin(stop)).await?;
+    holdfast_node::run_with_floating_options(options, floating, Box::pin(stop)).await?;
     if let Some(removal) = removal {
         removal.clean_up_if_unwanted().await?;
     }

@@ -190,7 +190,7 @@ impl Explainer<'_> {
             (None, _) => {
                 "No Egress applies to this traffic, so the CNI decides the source IP.".to_owned()
             }
-            _ if !self.routes.is_connected(node) => {
+            _ if !self.routes.is_connected(node) && !self.has_only_long_lease(node, &route) => {
                 format!(
                     "The agent on Node {node} is not connected. The Egress applies only if its rules are still there."
                 )
@@ -271,6 +271,12 @@ impl Explainer<'_> {
             }
         }
         path
+    }
+
+    /// Whether a Node's session has ended, and a route's source may still pass there.
+    fn has_only_long_lease(&self, node: &Name, route: &v1::DestinationRoute) -> bool {
+        let hosted = self.agents.get(node).zip(route.source.parse().ok());
+        hosted.is_some_and(|(agent, source)| !agent.is_leased() && agent.long_lease.holds(source))
     }
 
     fn find_rule_state(&self, node: &Name, pod: IpAddr) -> RuleState {

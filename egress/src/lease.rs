@@ -6,10 +6,11 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
+use holdfast_statemachine::Name;
 use holdfast_statemachine::session::{Session, SessionState};
-use holdfast_statemachine::{Millis, Name};
 
-use super::options::GatewayOptions;
+use crate::long_lease::LongLease;
+use crate::options::{GatewayOptions, to_millis, with_margin};
 
 /// The longest time between two heartbeats of an idle agent.
 pub const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
@@ -23,15 +24,6 @@ const WITNESS_HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 const RELEASE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 /// How long a move waits for the connections of an IP whose fence has closed.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
-
-pub fn to_millis(duration: Duration) -> Millis {
-    duration.as_millis().try_into().unwrap_or(Millis::MAX)
-}
-
-/// The lease duration plus the leader's safety margin, which covers 4 % of clock drift.
-pub fn with_margin(lease: Duration) -> Duration {
-    lease + (lease / 25).max((lease / 6).min(Duration::from_millis(500)))
-}
 
 type Carried = BTreeMap<IpAddr, v1::CarriedAddress>;
 
@@ -127,6 +119,8 @@ pub struct Agent {
     /// The IPs that the Node's fence may let through. `None` until the agent reports to this
     /// leader.
     pub may_hold: Option<BTreeSet<IpAddr>>,
+    /// It outlasts the session.
+    pub long_lease: LongLease,
     /// The egress IPs assigned to it. This is always a subset of `may_hold`.
     assignments: BTreeMap<IpAddr, v1::Assignment>,
     /// The reported IPs that are no longer assigned, each with the time since which it is due for
@@ -202,6 +196,7 @@ impl Agent {
             // The static addresses of a restarting Node are among those that it holds.
             own_addresses: may_hold.clone().unwrap_or_default(),
             may_hold,
+            long_lease: LongLease::default(),
             assignments: BTreeMap::new(),
             unreleased: BTreeMap::new(),
             inherited: BTreeMap::new(),
@@ -250,6 +245,10 @@ impl Agent {
     /// Whether the ledger has a session of which this leader has had no heartbeat.
     pub fn is_unconfirmed(&self) -> bool {
         self.recorded.is_some() && self.last_heartbeat.is_none()
+    }
+
+    pub fn has_proposal(&self) -> bool {
+        self.recorded != self.proposed || self.long_lease.recorded != self.long_lease.proposed
     }
 
     pub fn holds_nothing(&self) -> bool {
@@ -302,6 +301,7 @@ impl Agent {
     /// Marks the agent idle once every lease from before this term has ended. It holds no IP, but
     /// keeps its session.
     pub fn presume_idle(&mut self, now: Instant) {
+        self.long_lease.end_renewals(now);
         self.may_hold = Some(BTreeSet::new());
         self.activity = Activity::Idle;
         self.lost_at = now + IDLE_HEARTBEAT_INTERVAL * 2;
@@ -470,6 +470,7 @@ impl Agent {
     pub fn handle_report(
         &mut self,
         report: v1::NodeReport,
+        extension: &v1::ReportExtension,
         options: &GatewayOptions,
         is_leaving: bool,
         now: Instant,
@@ -492,6 +493,9 @@ impl Agent {
             .filter_map(|hosted| Some((hosted.address.parse().ok()?, hosted)))
             .collect();
         let is_current = report.obeyed >= stream.last_assignment_order;
+        if report.obeyed == 0 {
+            self.resume_long_lease(&carried);
+        }
         let may_hold = self.compute_may_hold(&carried, is_current, now);
         let unreleased = may_hold
             .iter()
@@ -590,6 +594,57 @@ impl Agent {
         self.last_heartbeat = Some(now);
         self.carried = carried;
         self.own_addresses = own_addresses;
+        self.update_long_lease(extension, report.obeyed, now) || has_changed
+    }
+
+    /// Whether the long lease is that of the present session's boot.
+    pub fn owns_long_lease(&self) -> bool {
+        let boot = self.desired.as_ref().map(|session| &session.boot);
+        self.is_leased() && boot == Some(self.long_lease.boot())
+    }
+
+    /// A lost Node that returns within its long lease has never stopped hosting those IPs.
+    fn resume_long_lease(&mut self, carried: &Carried) {
+        let boot = self.identity().map(|identity| &identity.boot);
+        if boot == Some(self.long_lease.boot())
+            && let Some(may_hold) = &mut self.may_hold
+        {
+            let held = self.long_lease.list_held();
+            may_hold.extend(held.filter(|address| carried.contains_key(address)));
+        }
+    }
+
+    /// The last step of an accepted report. Returns whether anything has changed.
+    fn update_long_lease(
+        &mut self,
+        extension: &v1::ReportExtension,
+        obeyed: u64,
+        now: Instant,
+    ) -> bool {
+        let Some(stream) = self.stream.as_ref().filter(|_| self.owns_long_lease()) else {
+            return false;
+        };
+        let is_restarting = matches!(self.state(), Some(SessionState::Restarting { .. }));
+
+        let requested = extension.long_lease_ips.iter().take(Session::HOLDS_MAX);
+        let requested = requested.filter_map(|address| address.parse().ok());
+        let mut has_changed = self.long_lease.set_requested(requested.collect());
+
+        // Before a stream's first order, the fence has what an earlier stream has permitted.
+        let is_enforced = if stream.last_assignment_order == 0 {
+            self.carried.is_empty()
+        } else {
+            obeyed >= stream.last_assignment_order && !stream.has_new_assignments
+        };
+        if is_enforced {
+            has_changed |= self.long_lease.confirm_release(&self.assignments);
+        }
+
+        if is_restarting && extension.has_long_restart_lease {
+            has_changed |= self.long_lease.begin_restart(now);
+        } else if is_enforced && stream.stopping_since.is_none() {
+            has_changed |= self.long_lease.end_restart();
+        }
         has_changed
     }
 
@@ -718,9 +773,10 @@ impl Agent {
         let departures = departures
             .map(|(address, epoch)| (address.to_string(), epoch))
             .collect();
+        let has_new_permits = self.long_lease.update_permitted(&assignments);
         if let Some(stream) = &mut self.stream {
             stream.has_new_assignments |=
-                self.assignments != assignments || self.departures != departures;
+                has_new_permits || self.assignments != assignments || self.departures != departures;
         }
 
         // A Node may hold an IP from the moment of its assignment, before any report shows it.
@@ -803,7 +859,8 @@ impl Agent {
             farewell: may_stop
                 && is_done
                 && self.recorded == self.desired
-                && self.proposed == self.desired,
+                && self.proposed == self.desired
+                && self.long_lease.is_recorded(),
             report_now: std::mem::take(&mut stream.needs_heartbeat),
             assignments,
             ..v1::NodeOrder::default()
@@ -857,11 +914,13 @@ impl Agent {
         };
         let recorded = self.recorded.take();
         let proposed = self.proposed.take();
+        self.long_lease.end_renewals(now);
 
         *self = Agent {
             desired,
             recorded,
             proposed,
+            long_lease: std::mem::take(&mut self.long_lease),
             last_heartbeat: self.last_heartbeat,
             ..Agent::new(None, now)
         };

@@ -11,6 +11,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `options`, `placements` | configuration, and the view of the ledger |
+//! | `long_lease` | the floating IPs that a Node may host beyond its session |
 //! | `lease` | the lease of one Node, and the IPs that it may host |
 //! | `witnesses` | the agents that renew leases while there is no leader |
 //! | `watchlist` | the agents that send fast heartbeats |
@@ -48,6 +49,7 @@ mod gateway;
 mod health;
 mod lag_monitor;
 mod lease;
+mod long_lease;
 #[doc(hidden)]
 mod messages;
 #[doc(hidden)]
@@ -77,7 +79,7 @@ pub use gateway::Gateway;
 pub use messages::Hello;
 pub use options::{GatewayOptions, LEASE_MAX};
 pub use recorder::record;
-pub use streams::{Event, Responses};
+pub use streams::{Event, LeaderMessages, Responses, TermEvent};
 pub use term::{Term, simulates_large_cluster};
 
 /// The engines, for the simulation. This API is not stable.

@@ -18,8 +18,8 @@ use holdfast_api::v1;
 use holdfast_statemachine::Name;
 use tracing::{info, warn};
 
-use crate::lease::to_millis;
 use crate::metrics::Metrics;
+use crate::options::to_millis;
 
 pub struct Moves {
     by_ip: BTreeMap<IpAddr, Move>,

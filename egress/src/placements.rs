@@ -10,6 +10,7 @@ use holdfast_statemachine::command::{Kubelet, ObjectId, Selector, Subnet};
 use holdfast_statemachine::floating::FloatingIp;
 use holdfast_statemachine::owner_kind::{name_floating_owner, parse_floating_owner};
 use holdfast_statemachine::row::{EgressItemRow, EgressRow, Holder, NodeRow};
+use holdfast_statemachine::rules::leases_floating_ips_longer;
 use holdfast_statemachine::scheduler::zone;
 use holdfast_statemachine::{Event, Ledger, Millis, Name, PoolId, PoolKind, Range};
 use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
@@ -36,6 +37,10 @@ pub struct Placements {
     pub steering: BTreeMap<Name, Steering>,
     /// Whether the cluster version has witnesses and exclusions.
     pub has_version_2: bool,
+    /// Whether the cluster version has the long lease of floating IPs.
+    pub has_long_leases: bool,
+    /// The pools that have opted into floating IPs.
+    pub floating_pools: BTreeSet<Name>,
 }
 
 /// A Node's row in the ledger.
@@ -192,6 +197,8 @@ impl Placements {
                 .map(|(node, pools)| (node.clone(), pools.clone()))
                 .collect(),
             has_version_2: tables.clock().rules >= 2,
+            has_long_leases: leases_floating_ips_longer(tables.clock().rules),
+            floating_pools: list_floating_pools(ledger),
         }
     }
 
@@ -300,6 +307,12 @@ impl Placements {
             _ => true,
         }
     }
+}
+
+fn list_floating_pools(ledger: &Ledger) -> BTreeSet<Name> {
+    let pools = ledger.tables().pools().keys();
+    let floating = pools.filter(|pool| ledger.is_floating_pool(pool));
+    floating.map(|pool| pool.name.clone()).collect()
 }
 
 /// The ranges of the ExternalIPPools, without the withheld addresses that no Egress holds.

@@ -8,12 +8,11 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Instant;
 
-use holdfast_api::v1::session_response::Response;
 use holdfast_api::{refused, v1};
 use tonic::Status;
 
 use crate::messages::StreamOutput;
-use crate::streams::Responses;
+use crate::streams::Sink;
 
 /// The most idle agents that are served at a time.
 const BATCH_MAX: usize = 64;
@@ -29,16 +28,16 @@ pub struct Responder {
 }
 
 struct Stream {
-    responses: Responses,
+    responses: Sink,
     /// Whether the last grant has made the agent idle.
     is_idle: bool,
     /// Whether a heartbeat was requested since that grant.
     is_polled: bool,
-    queued: Vec<v1::NodeOrder>,
+    queued: Vec<v1::LeaderMessage>,
 }
 
 impl Responder {
-    pub fn add_stream(&mut self, stream: u64, responses: Responses) {
+    pub fn add_stream(&mut self, stream: u64, responses: Sink) {
         self.streams.insert(
             stream,
             Stream {
@@ -70,9 +69,11 @@ impl Responder {
     pub fn handle_output(&mut self, stream: u64, output: StreamOutput, now: Instant) {
         match output {
             StreamOutput::Welcome(welcome) => {
-                self.send_response(stream, Ok(Response::Welcome(welcome)));
+                self.send_response(stream, Ok(v1::LeaderMessage::from_welcome(welcome)));
             }
-            StreamOutput::Order(order) => self.handle_order(stream, *order, now),
+            StreamOutput::Order(order, extension) => {
+                self.handle_order(stream, *order, extension, now);
+            }
             StreamOutput::Refuse(why) => {
                 self.send_response(stream, Err(refused(&why)));
                 self.close_stream(stream);
@@ -102,7 +103,13 @@ impl Responder {
         }
     }
 
-    fn handle_order(&mut self, id: u64, order: v1::NodeOrder, now: Instant) {
+    fn handle_order(
+        &mut self,
+        id: u64,
+        order: v1::NodeOrder,
+        extension: v1::OrderExtension,
+        now: Instant,
+    ) {
         let Some(stream) = self.streams.get_mut(&id) else {
             return;
         };
@@ -114,7 +121,9 @@ impl Responder {
             stream.is_polled = false;
         }
         stream.is_polled |= is_poll;
-        stream.queued.push(order);
+        stream
+            .queued
+            .push(v1::LeaderMessage::from_order(order, extension));
 
         // An agent learns that it is idle from a grant, and until then it expects quick answers.
         let can_wait =
@@ -134,18 +143,16 @@ impl Responder {
             .get_mut(&stream)
             .map(|it| std::mem::take(&mut it.queued));
         for order in queued.unwrap_or_default() {
-            self.send_response(stream, Ok(Response::Order(order)));
+            self.send_response(stream, Ok(order));
         }
     }
 
-    fn send_response(&mut self, stream: u64, response: Result<Response, Status>) {
-        let response = response.map(|it| Box::new(v1::SessionResponse { response: Some(it) }));
-
+    fn send_response(&mut self, stream: u64, response: Result<v1::LeaderMessage, Status>) {
         // An agent that misses an order has to start a new stream.
         if self
             .streams
             .get(&stream)
-            .is_some_and(|it| it.responses.try_send(response).is_err())
+            .is_some_and(|open| !open.responses.try_send(response))
         {
             self.streams.remove(&stream);
         }
@@ -154,6 +161,7 @@ impl Responder {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_api::v1::session_response::Response;
     use tokio::sync::mpsc::{Receiver, channel};
 
     use super::*;
@@ -164,20 +172,26 @@ mod tests {
 
     fn grant(number: u64, is_idle: bool) -> StreamOutput {
         let idle_ms = if is_idle { 10_000 } else { 0 };
-        StreamOutput::Order(Box::new(v1::NodeOrder {
-            number,
-            lease: 1,
-            idle_ms,
-            ..Default::default()
-        }))
+        StreamOutput::Order(
+            Box::new(v1::NodeOrder {
+                number,
+                lease: 1,
+                idle_ms,
+                ..Default::default()
+            }),
+            v1::OrderExtension::default(),
+        )
     }
 
     fn poll(number: u64) -> StreamOutput {
-        StreamOutput::Order(Box::new(v1::NodeOrder {
-            number,
-            report_now: true,
-            ..Default::default()
-        }))
+        StreamOutput::Order(
+            Box::new(v1::NodeOrder {
+                number,
+                report_now: true,
+                ..Default::default()
+            }),
+            v1::OrderExtension::default(),
+        )
     }
 
     /// The numbers of the orders that have arrived.
@@ -196,7 +210,7 @@ mod tests {
 
     fn connect(responder: &mut Responder, stream: u64, is_idle: bool) -> Agent {
         let (responses, mut agent) = channel(CAPACITY);
-        responder.add_stream(stream, responses);
+        responder.add_stream(stream, Sink::Plain(responses));
         responder.handle_output(stream, grant(1, is_idle), Instant::now());
         assert_eq!(receive(&mut agent), [1], "the first grant never waits");
         agent

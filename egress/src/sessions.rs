@@ -5,6 +5,7 @@
 
 mod assignment;
 mod expiry;
+mod long_leases;
 #[cfg(test)]
 mod tests;
 
@@ -15,12 +16,12 @@ use std::time::{Duration, Instant};
 use holdfast_api::v1;
 use holdfast_k8s_status::Realised;
 use holdfast_statemachine::Name;
-use holdfast_statemachine::session::{PutSessions, Session, SessionState};
+use holdfast_statemachine::session::{PutSessions, Session, SessionState, name_long_lease};
 
-use super::options::GatewayOptions;
-use crate::lease::{Agent, Identity, with_margin};
+use crate::lease::{Agent, Identity};
 use crate::metrics::Metrics;
 use crate::moves::Moves;
+use crate::options::{GatewayOptions, with_margin};
 use crate::placements::Placements;
 use crate::watchlist::Watchlist;
 use crate::witnesses::WitnessSets;
@@ -50,6 +51,8 @@ pub struct Sessions {
     is_recovering: bool,
     /// Whether such a recovery has ended in this term.
     has_recovered: bool,
+    /// The IPs that a Node has kept since a restore, so that no silent Node can have them.
+    kept_ips: BTreeSet<IpAddr>,
 }
 
 /// The state of an egress IP.
@@ -127,6 +130,7 @@ impl Sessions {
             ),
             is_recovering: witnesses.has_unconfirmed_set(),
             has_recovered: false,
+            kept_ips: BTreeSet::new(),
             agents,
             witnesses,
             watchlist,
@@ -211,6 +215,7 @@ impl Sessions {
         &mut self,
         node: &Name,
         mut report: v1::NodeReport,
+        extension: &v1::ReportExtension,
         is_leaving: bool,
         now: Instant,
     ) -> bool {
@@ -221,6 +226,8 @@ impl Sessions {
         if let Some(identity) = agent.identity() {
             self.witnesses
                 .handle_report(node, identity, report.witness.clone(), now);
+            let boot = identity.boot.clone();
+            agent.long_lease.follow_boot(&boot, had_unconfirmed_set);
         }
         let is_first = agent.last_heartbeat.is_none();
         for hand_over in std::mem::take(&mut report.hand_overs) {
@@ -241,7 +248,7 @@ impl Sessions {
 
         self.is_recovering |= self.witnesses.has_unconfirmed_set();
         let was_awaited = self.moves.record_report(node);
-        let has_changed = agent.handle_report(report, &self.options, is_leaving, now);
+        let has_changed = agent.handle_report(report, extension, &self.options, is_leaving, now);
         // Once the sets are confirmed, a late report may name an IP that has since moved to another
         // Node.
         if is_first && self.witnesses.has_unconfirmed_set() {
@@ -285,8 +292,8 @@ impl Sessions {
             .all(|(node, agent)| agent.may_hold.is_some() || self.overdue.contains(node))
     }
 
-    /// The sessions that differ from the ledger's. Call [`Sessions::commit_proposal`] before the
-    /// next proposal.
+    /// The sessions and long leases that differ from the ledger's. Call
+    /// [`Sessions::commit_proposal`] before the next proposal.
     pub fn prepare_proposal(&mut self) -> Vec<(Name, Option<Session>)> {
         let differing = self
             .agents
@@ -296,16 +303,31 @@ impl Sessions {
             agent.proposed.clone_from(&agent.desired);
             (node.clone(), agent.desired.clone())
         };
-        differing.take(PutSessions::MAX).map(propose).collect()
+        let mut rows: Vec<_> = differing.take(PutSessions::MAX).map(propose).collect();
+
+        // The sessions go first, because a failover waits for them.
+        let differing = self
+            .agents
+            .iter_mut()
+            .filter(|(_, agent)| !agent.long_lease.is_recorded());
+        for (node, Agent { long_lease, .. }) in differing.take(PutSessions::MAX - rows.len()) {
+            long_lease.proposed = long_lease.build_record();
+            rows.push((name_long_lease(node), long_lease.proposed.clone()));
+        }
+        rows
     }
 
     pub fn commit_proposal(&mut self) {
         for (node, agent) in self
             .agents
             .iter_mut()
-            .filter(|(_, agent)| agent.recorded != agent.proposed)
+            .filter(|(_, agent)| agent.has_proposal())
         {
             agent.recorded.clone_from(&agent.proposed);
+            agent
+                .long_lease
+                .recorded
+                .clone_from(&agent.long_lease.proposed);
             self.pending_orders.insert(node.clone());
         }
     }
@@ -315,9 +337,13 @@ impl Sessions {
         for (node, agent) in self
             .agents
             .iter_mut()
-            .filter(|(_, agent)| agent.recorded != agent.proposed)
+            .filter(|(_, agent)| agent.has_proposal())
         {
             agent.proposed.clone_from(&agent.recorded);
+            agent
+                .long_lease
+                .proposed
+                .clone_from(&agent.long_lease.recorded);
             self.pending_orders.insert(node.clone());
         }
     }

@@ -12,9 +12,10 @@ use tracing::{info, warn};
 
 use super::sessions::{AddressState, Sessions};
 use crate::health::Health;
-use crate::lease::{Agent, to_millis};
+use crate::lease::Agent;
 use crate::messages::{Output, Turn};
 use crate::metrics::Metrics;
+use crate::options::to_millis;
 use crate::placements::{Item, Placements};
 use crate::traffic::Traffic;
 

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use holdfast_api::v1;
 use holdfast_raft::Node;
 use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::{Name, Revision, Store};
@@ -15,13 +16,13 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::coordinator::{Coordinator, TICK};
 use crate::gateway::Gateway;
-use crate::lease::to_millis;
 use crate::messages::{Input, Output, Proposal, Rows, StreamOutput, Turn};
+use crate::options::to_millis;
 use crate::placements::Placements;
 use crate::recorder::propose;
 use crate::renewer::Renewer;
 use crate::responder::Responder;
-use crate::streams::Event;
+use crate::streams::{Event, EventKind, TermEvent};
 use crate::watchlist::SMALL_CLUSTER;
 
 /// The most requests that wait for the coordinator. Half are reserved for renewals, and last 100
@@ -68,6 +69,11 @@ impl Term {
     /// Runs until it is dropped. It outlasts a lost quorum, after which the replica may lead the
     /// same term again.
     pub async fn run(self, events: mpsc::Receiver<Event>) {
+        self.serve(events).await;
+    }
+
+    /// Like [`Term::run`], and also for streams with extensions.
+    pub async fn serve(self, events: mpsc::Receiver<impl Into<TermEvent>>) {
         let (requests, queued) = mpsc::channel(QUEUE_MAX);
         let (outputs, unsent) = mpsc::unbounded_channel();
         let term = self.clone();
@@ -96,7 +102,7 @@ impl Term {
     /// Ends when the coordinator does.
     async fn run_renewer(
         &self,
-        mut events: mpsc::Receiver<Event>,
+        mut events: mpsc::Receiver<impl Into<TermEvent>>,
         requests: mpsc::Sender<Request>,
         mut outputs: mpsc::UnboundedReceiver<(u64, StreamOutput)>,
     ) -> Option<()> {
@@ -109,7 +115,7 @@ impl Term {
                 .send_if_modified(|last| std::mem::replace(last, oldest_poll) != oldest_poll);
 
             let event = tokio::select! {
-                Some(event) = events.recv() => event,
+                Some(event) = events.recv() => event.into().0,
                 output = outputs.recv() => {
                     let (stream, output) = output?;
                     renewer.handle_output(stream, &output);
@@ -125,22 +131,23 @@ impl Term {
 
             // The heartbeats of idle agents wait for a tick, because waking a thread costs more
             // than handling one.
-            let can_wait = matches!(&event, Event::Received { stream, .. } if responder.may_delay_heartbeat(*stream));
+            let can_wait = matches!(&event, EventKind::Reported { stream, .. } if responder.may_delay_heartbeat(*stream));
 
             let mut renewal = None;
             let request = match event {
-                Event::Opened {
+                EventKind::Opened {
                     hello,
                     stream,
-                    responses,
+                    sink,
                 } => {
-                    responder.add_stream(stream, responses);
+                    responder.add_stream(stream, sink);
                     Request::Input(Input::Opened { stream, hello })
                 }
-                Event::Received {
+                EventKind::Reported {
                     node,
                     stream,
-                    report: Some(report),
+                    report,
+                    extension,
                 } => {
                     renewal = renewer
                         .begin_renewal(stream, &report, Instant::now())
@@ -155,15 +162,14 @@ impl Term {
                         node,
                         stream,
                         report,
+                        extension,
                         is_renewed: renewal.is_some(),
                     })
                 }
-                Event::Received {
-                    node,
-                    stream,
-                    report: None,
-                } => Request::Input(Input::Closed { node, stream }),
-                Event::Describe(answer) => {
+                EventKind::Closed { node, stream } => {
+                    Request::Input(Input::Closed { node, stream })
+                }
+                EventKind::Describe(answer) => {
                     let view = self.gateway.view.clone();
                     Request::Query(Box::new(move |coordinator| {
                         drop(
@@ -171,7 +177,7 @@ impl Term {
                         );
                     }))
                 }
-                Event::Explain {
+                EventKind::Explain {
                     pod,
                     destination,
                     answer,
@@ -189,13 +195,14 @@ impl Term {
                 && let Some(grant) =
                     renewer.finish_renewal(renewal, self.is_leader(), caught_up, Instant::now())
             {
-                self.send_output(&mut responder, stream, StreamOutput::Order(Box::new(grant)));
+                let order = StreamOutput::Order(Box::new(grant), v1::OrderExtension::default());
+                self.send_output(&mut responder, stream, order);
             }
         }
     }
 
     fn send_output(&self, responder: &mut Responder, stream: u64, output: StreamOutput) {
-        if matches!(&output, StreamOutput::Order(order) if order.lease != 0) {
+        if matches!(&output, StreamOutput::Order(order, _) if order.lease != 0) {
             self.gateway.metrics.renewals.inc();
         }
         responder.handle_output(stream, output, Instant::now());

@@ -18,7 +18,8 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
 
 use self::messages::{from_message, to_message};
-use crate::lease::{Agent, Identity, with_margin};
+use crate::lease::{Agent, Identity};
+use crate::options::with_margin;
 use crate::placements::{Host, NO_WITNESS_LABEL, Placements};
 
 /// A lone witness would keep its own IPs forever if it were cut off.

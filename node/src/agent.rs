@@ -12,7 +12,7 @@ use tokio::net::{UnixDatagram, UnixListener};
 use tokio::task::JoinSet;
 
 use crate::controller::{Controller, Replicas};
-use crate::egress::{self, ColdStart, GatewayOptions};
+use crate::egress::{self, ColdStart, FloatingOptions, GatewayOptions};
 use crate::files::{self, with_path};
 use crate::health::Health;
 use crate::ipam::add::AddServer;
@@ -73,10 +73,24 @@ pub fn run(
     options: Options,
     stop: Pin<Box<dyn Future<Output = ()>>>,
 ) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
-    Box::pin(run_until(options, stop))
+    run_with_floating_options(options, FloatingOptions::default(), stop)
 }
 
-async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Result<()> {
+/// Like [`run`], with options for the gateway's floating IPs.
+#[inline(never)]
+pub fn run_with_floating_options(
+    options: Options,
+    floating: FloatingOptions,
+    stop: Pin<Box<dyn Future<Output = ()>>>,
+) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
+    Box::pin(run_until(options, floating, stop))
+}
+
+async fn run_until(
+    options: Options,
+    floating: FloatingOptions,
+    stop: impl Future<Output = ()>,
+) -> io::Result<()> {
     let Options {
         node,
         replicas,
@@ -103,6 +117,7 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
         let give_up = std::future::ready(Duration::ZERO);
         egress::run(
             options,
+            floating,
             controller.clone(),
             run_dir.clone(),
             cold_start()?,
@@ -159,6 +174,7 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
         };
         egress::run(
             options,
+            floating,
             controller.clone(),
             run_dir,
             cold_start()?,

@@ -163,6 +163,7 @@ fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
             lease: 1,
             ..v1::NodeReport::default()
         },
+        &v1::ReportExtension::default(),
         &OPTIONS,
         false,
         now,

@@ -147,6 +147,7 @@ impl Coordinator {
             metrics.clone(),
             now,
         );
+        sessions.inherit_long_leases(ledger.long_leases(), now);
         let mut routes = Routes::default();
         sessions.update_watchlist(&placements, &[], now);
         routes.update_balancing(&placements);
@@ -204,6 +205,7 @@ impl Coordinator {
                 node,
                 stream,
                 report,
+                extension,
                 is_renewed,
             } => {
                 let is_current = self
@@ -211,7 +213,7 @@ impl Coordinator {
                     .get(&node)
                     .is_some_and(|open| open.id == stream);
                 if is_current {
-                    self.handle_heartbeat(&node, *report, is_pod_running, now);
+                    self.handle_heartbeat(&node, *report, extension, is_pod_running, now);
                 }
                 // The Node has that lease, even if its heartbeat has just been ignored.
                 if let Some(agent) = self.sessions.agents.get_mut(&node).filter(|_| is_renewed) {

@@ -11,8 +11,8 @@ use tracing::{debug, info};
 
 use super::{Coordinator, LedgerCopy};
 use crate::exclusions;
-use crate::lease::to_millis;
 use crate::messages::{Output, Proposal, Rows, Turn};
+use crate::options::to_millis;
 use crate::placements::{Item, Place};
 use crate::sessions::Sessions;
 
@@ -74,7 +74,9 @@ impl Coordinator {
     ) {
         // Once this cluster has recorded witnesses, the next leader cannot tell that the ledger was
         // restored.
-        let is_early = !self.placements.has_version_2 || self.sessions.has_sessions_of_backup();
+        let is_early = !self.placements.has_version_2
+            || self.sessions.has_sessions_of_backup()
+            || self.sessions.has_unrecorded_assumption();
         if is_early || self.pending_proposals.contains(&Rows::Witnesses) {
             return;
         }

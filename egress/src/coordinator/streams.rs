@@ -11,8 +11,9 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 
 use super::Coordinator;
-use crate::lease::{IDLE_HEARTBEAT_INTERVAL, Identity, to_millis};
+use crate::lease::{IDLE_HEARTBEAT_INTERVAL, Identity};
 use crate::messages::{Hello, Output, Proposal, Rows, StreamOutput};
+use crate::options::to_millis;
 use crate::placements::{Host, Item};
 use crate::topology::{Portion, SentTopology};
 
@@ -171,6 +172,7 @@ impl Coordinator {
         &mut self,
         node: &Name,
         mut report: v1::NodeReport,
+        mut extension: v1::ReportExtension,
         is_pod_running: impl Fn(&str) -> bool,
         now: Instant,
     ) {
@@ -197,7 +199,16 @@ impl Coordinator {
         self.emit_new_warnings(node, &report);
         self.traffic.handle_report(node, &mut report);
         let has_new_health = self.record_health(node, &mut report, now);
-        if self.sessions.handle_report(node, report, is_leaving, now) || has_new_health {
+
+        // A leader of an earlier release, which may still be elected, would not wait for the lease.
+        if !self.placements.has_long_leases {
+            extension.long_lease_ips.clear();
+        }
+        if self
+            .sessions
+            .handle_report(node, report, &extension, is_leaving, now)
+            || has_new_health
+        {
             self.request_reassignment(node);
         }
         self.due.insert(node.clone());
@@ -354,7 +365,7 @@ impl Coordinator {
                 let order = self.build_order(&node, now);
                 let delegation = self.update_delegation(&node, order.as_ref(), now);
                 let outputs = order
-                    .map(|order| StreamOutput::Order(Box::new(order)))
+                    .map(|order| self.extend_order(&node, order))
                     .into_iter()
                     .chain(delegation);
                 self.outputs
@@ -383,6 +394,16 @@ impl Coordinator {
         let number = order.filter(|_| agent.has_assignments())?.number;
         stream.is_delegated = true;
         Some(StreamOutput::Delegate { until, number })
+    }
+
+    /// Adds the fields that a `NodeOrder` has no room for.
+    fn extend_order(&self, node: &Name, order: v1::NodeOrder) -> StreamOutput {
+        let mut extension = v1::OrderExtension::default();
+        if order.assignments.is_some() {
+            let permitted = self.sessions.agents[node].long_lease.list_permitted();
+            extension.long_lease_ips = permitted.map(|address| address.to_string()).collect();
+        }
+        StreamOutput::Order(Box::new(order), extension)
     }
 
     fn build_order(&mut self, node: &Name, now: Instant) -> Option<v1::NodeOrder> {

@@ -10,8 +10,10 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::session::SessionState;
 use tracing::{debug, debug_span};
 
+use super::long_leases::LongHolders;
 use super::{AddressState, Sessions};
 use crate::lease::Agent;
+use crate::long_lease::ANY_IP;
 use crate::placements::{Item, Owner, Place, Placements};
 
 /// The Nodes that may hold each IP.
@@ -23,6 +25,7 @@ type Listings<'a> = HashMap<IpAddr, Vec<(&'a Name, &'a Agent)>>;
 struct Inputs<'a> {
     placements: &'a Placements,
     holders: &'a Holders,
+    long_holders: LongHolders<'a>,
     listings: Listings<'a>,
     /// A Node that may hold any IP, because it has not reported to this leader.
     unreported: Option<&'a Name>,
@@ -57,6 +60,7 @@ impl Decisions {
 
 /// A floating IP has no other Node to go to, so its state says what becomes of the Pod's traffic.
 fn check_floating_host<'a>(
+    address: IpAddr,
     node: &Name,
     agent: Option<&'a Agent>,
 ) -> Result<&'a Agent, AddressState> {
@@ -69,6 +73,19 @@ fn check_floating_host<'a>(
         Some(Agent { error, .. }) if !error.is_empty() => Err(AddressState::Blocked(format!(
             "the agent on Node {node} has withdrawn: {error}"
         ))),
+        Some(agent) if !agent.is_leased() && agent.long_lease.holds(address) => {
+            let seconds = agent.long_lease.length().as_secs();
+            let why = format!(
+                "no agent is connected on Node {node}: if the Node is up, the Pod that had \
+                 {address} keeps it until its long lease of {seconds} s expires"
+            );
+            Err(AddressState::Impaired(node.clone(), why))
+        }
+        Some(agent) if agent.long_lease.holds(ANY_IP) => {
+            let why = "no agent is connected there since the restore, so the Node may host it \
+                       under a long lease, or else the Pod's outbound traffic may leak";
+            Err(AddressState::Waiting(node.clone(), why.to_owned()))
+        }
         _ => {
             let why = "no agent is connected there, so the Pod's outbound traffic may leak with \
                        the Node's IP";
@@ -86,6 +103,7 @@ impl Sessions {
         let inputs = Inputs {
             placements,
             holders: &holders,
+            long_holders: self.list_long_holders(),
             listings: self.list_own_addresses(placements),
             unreported: self
                 .agents
@@ -93,6 +111,7 @@ impl Sessions {
                 .find(|(_, agent)| agent.may_hold.is_none())
                 .map(|(node, _)| node),
         };
+        let is_in_doubt = self.is_recovering || inputs.long_holders.contains_key(&ANY_IP);
         let mut decisions = Decisions::default();
         let states: Vec<_> = placements
             .addresses
@@ -103,6 +122,10 @@ impl Sessions {
         self.advance_moves(placements, &states, &mut decisions, now);
         for (node, agent) in &mut self.agents {
             let assignments = decisions.assignments.remove(node).unwrap_or_default();
+            if is_in_doubt {
+                self.kept_ips
+                    .extend(assignments.keys().chain(agent.inherited.keys()));
+            }
             agent.set_assignments(assignments, self.moves.list_departures(node));
         }
         states
@@ -348,6 +371,12 @@ impl Sessions {
             );
         }
 
+        if let Some(why) =
+            self.find_long_lease_blocker(item, node, &inputs.long_holders, inputs.placements)
+        {
+            return Some(why);
+        }
+
         // The assignment would revive the old SNAT rules, which may be another Egress's.
         if agent.has_stale_placement(item.address, item.assignment.epoch) {
             return Some("its agent has not released an earlier placement of the IP".to_owned());
@@ -459,7 +488,9 @@ impl Sessions {
                 Some(agent) if agent.ignores_vlans && item.assignment.vlan != 0 => Err(
                     AddressState::Blocked(format!("Node {node} cannot tag its frames")),
                 ),
-                agent if item.is_floating() => Ok((node, check_floating_host(node, agent)?)),
+                agent if item.is_floating() => {
+                    Ok((node, check_floating_host(address, node, agent)?))
+                }
                 Some(agent) if agent.may_host_ips() => Ok((node, agent)),
                 Some(agent) if agent.state() == Some(&SessionState::Vanished) => {
                     Err(AddressState::Blocked(format!(

@@ -9,7 +9,8 @@ use holdfast_statemachine::session::SessionState;
 use tracing::warn;
 
 use super::Sessions;
-use crate::lease::{Agent, to_millis, with_margin};
+use crate::lease::Agent;
+use crate::options::{to_millis, with_margin};
 use crate::placements::Placements;
 
 /// How long vanished agents keep their placements after most of the others have returned.
@@ -39,6 +40,7 @@ impl Sessions {
         self.schedule_next_check(now);
         self.agents.retain(|_, agent| {
             agent.has_stream()
+                || !agent.long_lease.is_over()
                 || [&agent.desired, &agent.recorded, &agent.proposed]
                     .iter()
                     .any(|session| session.is_some())
@@ -47,7 +49,8 @@ impl Sessions {
         let is_mass_failure = self.detect_mass_failure(now);
         let has_progressed = self.poll_witnesses(placements, now);
         let has_ended_some = self.end_cleared_sessions(placements, is_mass_failure, now);
-        self.report_overdue(now) || has_progressed || has_ended_some
+        let has_freed_some = self.expire_long_leases(now);
+        self.report_overdue(now) || has_progressed || has_ended_some || has_freed_some
     }
 
     fn poll_idle_agents(&mut self, now: Instant) {
@@ -112,6 +115,9 @@ impl Sessions {
         let has_confirmed_sets =
             self.witnesses
                 .update_roll_calls(placements, last_end, self.previous_grants_end, now);
+        if has_confirmed_sets {
+            self.assume_long_leases(placements, now);
+        }
 
         let has_recovered = self.is_recovering
             && !self.witnesses.has_unconfirmed_set()

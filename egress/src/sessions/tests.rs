@@ -8,9 +8,9 @@ use holdfast_statemachine::session::{Liveness, Session, SessionState};
 use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
 
 use super::{AddressState, Sessions};
-use crate::lease::{Agent, Identity, with_margin};
+use crate::lease::{Agent, Identity};
 use crate::metrics::Metrics;
-use crate::options::GatewayOptions;
+use crate::options::{GatewayOptions, with_margin};
 use crate::placements::{Host, Item, Place, Placements};
 use crate::watchlist::Watchlist;
 use crate::witnesses::WitnessSets;
@@ -121,6 +121,7 @@ fn report(sessions: &mut Sessions, node: &str, now: Instant) {
             lease: 1,
             ..Default::default()
         },
+        &v1::ReportExtension::default(),
         false,
         now,
     );

@@ -5,8 +5,8 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::witness::{Witness, WitnessSet};
 
 use super::{MEMBERS_MIN, NO_KEY};
-use crate::lease::to_millis;
 use crate::options::LEASE_MAX;
+use crate::options::to_millis;
 
 /// Generations are milliseconds since 1970. A reported one must leave room for its successors.
 const GENERATION_MAX: u64 = u64::MAX / 2;

@@ -22,8 +22,7 @@ use super::session::{BgpSession, Routes};
 use super::status::{PeerKey, State, Statuses};
 use super::{messages, other_daemon};
 
-/// The restart time of all sessions but the last, so a crash leaves routes no longer than a power
-/// cut does.
+/// The shortest restart time, with which a crash leaves routes no longer than a power cut does.
 const RESTART_TIME: Duration = Duration::from_secs(HOLD_SECONDS_MIN as u64);
 /// A router refuses connections for a moment after a session has ended.
 const BACKOFF: ExponentialBackoff = ExponentialBackoff {
@@ -47,6 +46,8 @@ pub struct Desired {
     /// `None` until the agent knows its IPs.
     pub routes: Option<Arc<Routes>>,
     pub stop: Option<Stop>,
+    /// How long the kernel forwards for all routes after a crash.
+    pub crash_time: Duration,
     /// The routers to which another daemon tries to connect.
     pub contested: BTreeSet<IpAddr>,
 }
@@ -60,6 +61,10 @@ pub enum Stop {
 }
 
 impl Desired {
+    fn restart_time(&self) -> Duration {
+        self.crash_time.max(RESTART_TIME)
+    }
+
     pub fn peers(&self) -> &[Peer] {
         if self.config.policy.is_empty() {
             &[]
@@ -125,7 +130,8 @@ impl Task {
         let mut router_restart_end = Instant::now();
         loop {
             self.wait_for_other_daemon(peering, desired).await;
-            let open = messages::build_open(peering, has_restarted, RESTART_TIME);
+            let restart_time = desired.borrow().restart_time();
+            let open = messages::build_open(peering, has_restarted, restart_time);
             // Each change costs a pass of the data plane and a report, so a peer that keeps failing
             // stays `Idle`.
             let progress = |state: State| {
@@ -139,17 +145,20 @@ impl Task {
                 attempt = BgpSession::establish(peering, &open, progress) => attempt,
             };
             let (error, failed) = match attempt {
-                Ok(mut session) => {
+                Ok(session) => {
                     info!(peer = %peering.address, "the BGP session is established");
                     let has_no_restart_helper = !session.capabilities.graceful_restart;
                     self.set_status(&BgpPeerStatus {
                         has_no_restart_helper,
                         ..self.build_status(State::Established, "")
                     });
+                    let router_restart_time = session.capabilities.restart_time;
                     let began = Instant::now();
-                    let Some(error) = self.serve_session(peering, &mut session, desired).await
+                    let Some((error, failed)) = self
+                        .serve_sessions(peering, session, restart_time, desired)
+                        .await
                     else {
-                        return end_session(peering, session, desired).await;
+                        return;
                     };
                     // RFC 4724: only a connection that the router ends without a NOTIFICATION
                     // begins its restart.
@@ -162,7 +171,7 @@ impl Task {
                     };
                     router_restart_end = Instant::now()
                         + if is_restart {
-                            session.capabilities.restart_time
+                            router_restart_time
                         } else {
                             Duration::ZERO
                         };
@@ -173,7 +182,7 @@ impl Task {
                     if began.elapsed() > RESTART_TIME {
                         failures = 0;
                     }
-                    (error, Some(session))
+                    (error, failed)
                 }
                 Err(error) => (error, None),
             };
@@ -234,34 +243,55 @@ impl Task {
         }
     }
 
-    /// Announces the routes as they change. Returns the session's error, or `None` once the peer is
+    /// Announces the routes as they change, and replaces the session when its restart time does.
+    /// Returns the error with any session that is left to close, or `None` once the peer is
     /// unwanted.
-    async fn serve_session(
+    async fn serve_sessions<'a>(
         &self,
-        peering: &Peering,
-        session: &mut BgpSession<'_>,
+        peering: &'a Peering,
+        mut session: BgpSession<'a>,
+        mut restart_time: Duration,
         desired: &mut watch::Receiver<Desired>,
-    ) -> Option<Error> {
+    ) -> Option<(Error, Option<BgpSession<'a>>)> {
         loop {
-            let (routes, is_wanted) = {
+            let (routes, wanted_time, is_wanted) = {
                 let desired = desired.borrow_and_update();
                 if desired.contested.contains(&peering.address.ip()) {
-                    return Some(Error::OtherDaemon);
+                    return Some((Error::OtherDaemon, Some(session)));
                 }
                 (
                     desired.routes.clone().unwrap_or_default(),
+                    desired.restart_time(),
                     desired.has_peer(&self.config, &self.peer),
                 )
             };
             session.announce_routes(&routes);
             if !is_wanted {
-                return None;
+                break;
             }
+
+            // The routes go out first, so that no failover waits for a new session.
+            let is_outdated = wanted_time != restart_time && session.has_routes_to_keep();
             tokio::select! {
-                error = session.serve() => return Some(error),
-                changed = desired.changed() => changed.ok()?,
+                error = session.serve() => return Some((error, Some(session))),
+                changed = desired.changed() => match changed {
+                    Ok(()) => continue,
+                    Err(_) => break,
+                },
+                () = sleep(SETTLE_TIME), if is_outdated => {}
+            }
+
+            info!(peer = %peering.address, time = ?wanted_time, "changing the BGP restart time");
+            session.close(None).await;
+            restart_time = wanted_time;
+            match reopen_session(peering, restart_time).await {
+                Some(next) => session = next,
+                None => return Some((Error::Io(ErrorKind::TimedOut.into()), None)),
             }
         }
+
+        end_session(peering, session, restart_time, desired).await;
+        None
     }
 
     async fn wait_until_removed(&self, desired: &mut watch::Receiver<Desired>) {
@@ -303,6 +333,7 @@ impl Task {
 async fn end_session(
     peering: &Peering,
     session: BgpSession<'_>,
+    restart_time: Duration,
     desired: &watch::Receiver<Desired>,
 ) {
     let (stop, routes) = {
@@ -317,9 +348,10 @@ async fn end_session(
             value: Box::default(),
         },
         Some(Stop::Restart(time)) => {
-            let needs_longer = time > RESTART_TIME && session.has_routes_to_keep();
+            let is_outdated =
+                time.max(RESTART_TIME) != restart_time && session.has_routes_to_keep();
             session.close(None).await;
-            if needs_longer && !extend_restart(peering, &routes, time).await {
+            if is_outdated && !extend_restart(peering, &routes, time).await {
                 warn!(peer = %peering.address, "cannot extend graceful restart; the router will drop the routes");
             }
             return;
@@ -330,10 +362,9 @@ async fn end_session(
         .await;
 }
 
-/// Opens and closes one more session, because only an OPEN can change the restart time. The router
-/// keeps the routes meanwhile, for the restart time of the previous session. Returns whether that
-/// has worked.
-async fn extend_restart(peering: &Peering, routes: &Routes, time: Duration) -> bool {
+/// Opens a session in the place of one that was just closed, because only an OPEN can change the
+/// restart time. The router keeps the routes meanwhile, for the restart time of the previous one.
+async fn reopen_session(peering: &Peering, time: Duration) -> Option<BgpSession<'_>> {
     let open = messages::build_open(peering, true, time);
     let connecting = async {
         loop {
@@ -343,7 +374,12 @@ async fn extend_restart(peering: &Peering, routes: &Routes, time: Duration) -> b
             sleep(BACKOFF.min).await;
         }
     };
-    let Ok(mut session) = timeout(RESTART_TIME, connecting).await else {
+    timeout(RESTART_TIME, connecting).await.ok()
+}
+
+/// Opens and closes one more session with this restart time. Returns whether that has worked.
+async fn extend_restart(peering: &Peering, routes: &Routes, time: Duration) -> bool {
+    let Some(mut session) = reopen_session(peering, time).await else {
         return false;
     };
     session.announce_routes(routes);

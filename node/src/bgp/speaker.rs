@@ -62,6 +62,12 @@ impl Speaker {
         });
     }
 
+    /// Sets how long the routers keep the routes after a crash, if that is longer than usual.
+    pub fn set_crash_time(&self, time: Duration) {
+        self.desired
+            .send_if_modified(|desired| std::mem::replace(&mut desired.crash_time, time) != time);
+    }
+
     /// Leaves these routers to another daemon of the Node, which tries to connect to them.
     pub fn yield_routers(&self, routers: BTreeSet<IpAddr>) {
         self.desired.send_if_modified(|desired| {

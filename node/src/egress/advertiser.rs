@@ -14,6 +14,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use holdfast_api::gateway::LONG_LEASE;
 use holdfast_api::v1::{BgpConfig, BgpPeerStatus};
 use parking_lot::Mutex;
 use prost::Message;
@@ -31,7 +32,9 @@ use crate::netlink::ip::Family;
 /// the Node's IP, unless the name begins with `veth`.
 const OWN_LINK: &str = "veth-holdfast";
 /// No daemon reads that link, so its addresses may outlast the lease, and need few renewals.
-const LINGER: Duration = Duration::from_secs(30);
+const LINGER: Duration = Duration::from_secs(45);
+/// How often the addresses under the long lease are renewed for a routing daemon.
+const LONG_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 /// The wake-up interval while there is nothing to renew.
 const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -40,6 +43,9 @@ const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 struct Permit {
     carried: Epochs,
     end: Option<Instant>,
+    /// Those under the long lease, and the end of both leases.
+    long: BTreeSet<IpAddr>,
+    long_end: Option<Instant>,
 }
 
 impl Permit {
@@ -47,7 +53,21 @@ impl Permit {
         Permit {
             carried: fence.allowed_ips().clone(),
             end: Permit::end(fence),
+            long: fence.long_ips().clone(),
+            long_end: Permit::long_end(fence),
         }
+    }
+
+    fn end_of(&self, address: IpAddr) -> Option<Instant> {
+        if self.long.contains(&address) {
+            self.long_end
+        } else {
+            self.end
+        }
+    }
+
+    fn long_end(fence: &Fence) -> Option<Instant> {
+        fence.long_lease_end().max(Permit::end(fence))
     }
 
     fn end(fence: &Fence) -> Option<Instant> {
@@ -73,7 +93,11 @@ impl Permits {
     }
 
     pub fn update_from_fence(&mut self, fence: &Fence) {
-        if self.last.end != Permit::end(fence) || self.last.carried != *fence.allowed_ips() {
+        if self.last.end != Permit::end(fence)
+            || self.last.carried != *fence.allowed_ips()
+            || self.last.long_end != Permit::long_end(fence)
+            || self.last.long != *fence.long_ips()
+        {
             self.last = Permit::from_fence(fence);
             drop(self.thread.send(Some(self.last.clone())));
         }
@@ -126,14 +150,16 @@ impl Advertiser {
             .and_then(|bytes| BgpConfig::decode(&*bytes).ok())
             .unwrap_or_default();
         speaker.configure(config.clone());
+        let (linger, long_interval) = match options.route_link {
+            Some(_) => (Duration::ZERO, LONG_RENEWAL_INTERVAL),
+            None => (LINGER, LINGER / 2),
+        };
         let routes = Arc::new(Mutex::new(Routes {
             speaker: speaker.clone(),
-            lifetimes: Lifetimes::open()?,
-            linger: if options.route_link.is_some() {
-                Duration::ZERO
-            } else {
-                LINGER
-            },
+            lifetimes: Lifetimes::open(Duration::MAX)?,
+            long_lifetimes: Lifetimes::open(long_interval)?,
+            linger,
+            has_egress_ips: false,
             permit: permit.clone(),
             hosted: None,
             announced: None,
@@ -194,9 +220,11 @@ impl Advertiser {
     pub fn set_hosted_ips(
         &self,
         hosted: LinkAddresses,
+        floating: &BTreeSet<IpAddr>,
         is_any_missing: bool,
     ) -> Vec<(IpAddr, io::Error)> {
         let mut routes = self.routes.lock();
+        routes.has_egress_ips = hosted.iter().any(|(ip, _)| !floating.contains(ip));
         routes.hosted = Some(hosted);
         let refused = routes.update(is_any_missing);
         if let Some(hosted) = &mut routes.hosted {
@@ -254,7 +282,11 @@ fn config_path(run_dir: &Path) -> PathBuf {
 struct Routes {
     speaker: Speaker,
     lifetimes: Lifetimes,
+    long_lifetimes: Lifetimes,
     linger: Duration,
+    /// A BGP session has one restart time for all its routes. The stale route of an egress IP would
+    /// delay its failover, so a session with one keeps the times of the normal lease.
+    has_egress_ips: bool,
     permit: Permit,
     /// `None` until the data plane has read the previous agent's state. An earlier announcement
     /// would end the graceful restart without those routes.
@@ -269,28 +301,49 @@ impl Routes {
         };
         let now = Instant::now();
         let carried = &self.permit.carried;
-        let end = self.permit.end.unwrap_or(now);
         let wanted: LinkAddresses = hosted
             .iter()
             .copied()
-            .filter(|(address, _)| now < end && carried.contains_key(address))
+            .filter(|(address, _)| {
+                Some(now) < self.permit.end_of(*address) && carried.contains_key(address)
+            })
             .collect();
         let epochs: Epochs = wanted
             .iter()
             .map(|(address, _)| (*address, carried[address]))
             .collect();
+        let (long, normal): (LinkAddresses, LinkAddresses) = wanted
+            .iter()
+            .partition(|(address, _)| self.permit.long.contains(address));
+
+        // Each change costs a new session, so the time stays while a floating IP awaits its lease.
+        if self.has_egress_ips {
+            self.speaker.set_crash_time(Duration::ZERO);
+        } else if !long.is_empty() {
+            self.speaker.set_crash_time(LONG_LEASE);
+        }
         if self.announced.as_ref() != Some(&epochs) {
             self.speaker
                 .announce_routes(self.announced.insert(epochs).clone());
         }
-        self.lifetimes
-            .reconcile_addresses(wanted, end + self.linger, is_forced)
+
+        self.lifetimes.forget_addresses(&long);
+        self.long_lifetimes.forget_addresses(&normal);
+
+        let [end, long_end] =
+            [self.permit.end, self.permit.long_end].map(|end| end.unwrap_or(now) + self.linger);
+        let mut refused = self.lifetimes.reconcile_addresses(normal, end, is_forced);
+        refused.extend(
+            self.long_lifetimes
+                .reconcile_addresses(long, long_end, is_forced),
+        );
+        refused
     }
 
-    fn lease_end(&self) -> Option<Instant> {
-        self.permit
-            .end
-            .filter(|_| self.announced.as_ref().is_some_and(|all| !all.is_empty()))
+    /// When the lease of each announced route ends.
+    fn list_lease_ends(&self) -> impl Iterator<Item = Instant> {
+        let announced = self.announced.iter().flat_map(Epochs::keys);
+        announced.filter_map(|address| self.permit.end_of(*address))
     }
 }
 
@@ -309,17 +362,25 @@ fn run(shared: &Mutex<Routes>, permits: &Receiver<Option<Permit>>) {
         // The data plane's next pass reports an address that is missing.
         routes.update(false);
         let now = Instant::now();
-        due = [routes.lease_end(), routes.lifetimes.next_deadline(now)]
-            .into_iter()
-            .flatten()
-            .fold(now + IDLE_INTERVAL, Instant::min);
+        due = [
+            routes.list_lease_ends().min(),
+            routes.lifetimes.next_deadline(now),
+            routes.long_lifetimes.next_deadline(now),
+        ]
+        .into_iter()
+        .flatten()
+        .fold(now + IDLE_INTERVAL, Instant::min);
     }
     // The kernel keeps forwarding for the rest of the last lease, which may be the restart lease.
     let mut routes = shared.lock();
     routes.update(true);
-    routes.speaker.stop(
-        routes
-            .lease_end()
-            .map(|end| end.saturating_duration_since(Instant::now())),
-    );
+    let ends = routes.list_lease_ends();
+    let end = if routes.has_egress_ips {
+        ends.min()
+    } else {
+        ends.max()
+    };
+    routes
+        .speaker
+        .stop(end.map(|end| end.saturating_duration_since(Instant::now())));
 }

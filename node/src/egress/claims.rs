@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_announce::Lan;
+use holdfast_api::gateway::LONG_RESTART_LEASE;
 use holdfast_api::v1;
 use tracing::debug;
 
@@ -13,7 +14,7 @@ use super::advertiser::Advertiser;
 use super::announce::{Claim, Outgoing, PROBE_TIMEOUT, Phase};
 use super::continuity::ReleasedBlocks;
 use super::desired_state::DesiredState;
-use super::fence::Epochs;
+use super::fence::{Fence, Leased};
 use super::lifetimes::LinkAddresses;
 use super::options::GatewayOptions;
 use super::routing::{Exit, ExitError, is_on_no_lan};
@@ -28,26 +29,27 @@ const LINGER: u32 = 30;
 pub struct Claims {
     pub all: BTreeMap<IpAddr, Claim>,
     pub advertiser: Advertiser,
-    /// Whether the IPs of pools were removed from their interfaces for lack of a lease, and are not
-    /// back yet.
-    pub is_suspended: bool,
+    /// The lease as of the addresses on the interfaces. The IPs that it does not cover were removed,
+    /// and are not back yet.
+    pub leased: Leased,
+    /// The floating IPs of this Node's Pods.
+    pub floating: BTreeSet<IpAddr>,
     released: ReleasedBlocks,
     /// The previous agent's addresses, each with its link.
     inherited: BTreeSet<(IpAddr, u32)>,
-    /// The minimum remaining lifetime of an address on its interface, in seconds.
-    lifetime: u32,
+    restart_lease: Duration,
     probe_timeout: Duration,
 }
 
 impl Claims {
     /// Adopts the previous agent's addresses, and keeps advertising the routed ones.
     pub fn inherit(
-        carried: &Epochs,
+        fence: &Fence,
         network: &Network,
         options: &GatewayOptions,
         advertiser: Advertiser,
     ) -> Claims {
-        let installed = carried.iter().filter(|(address, _)| {
+        let installed = fence.allowed_ips().iter().filter(|(address, _)| {
             network
                 .addresses
                 .iter()
@@ -63,9 +65,10 @@ impl Claims {
                 .agent_addresses()
                 .map(|own| (own.network.addr(), own.link))
                 .collect(),
-            lifetime: u32::try_from(options.restart_lease.as_secs()).unwrap_or(0) + LINGER,
+            restart_lease: options.restart_lease,
             probe_timeout: PROBE_TIMEOUT,
-            is_suspended: false,
+            leased: Leased::All,
+            floating: fence.long_ips().clone(),
             released: ReleasedBlocks::default(),
             advertiser,
         };
@@ -174,12 +177,13 @@ impl Claims {
         orders: &mut DesiredState,
         network: &Network,
         exits: BTreeMap<IpAddr, Result<Exit, ExitError>>,
-        is_leased: bool,
+        leased: &Leased,
     ) -> BTreeMap<IpAddr, Exit> {
         let now = Instant::now();
         let mut clear = BTreeMap::new();
         for (address, exit) in exits {
             let epoch = orders.assignments[&address].epoch;
+            let is_leased = leased.covers(address);
             let claim = self.all.entry(address).or_insert_with(|| {
                 // The previous Node answered for a handed-over IP until a moment ago, so no other
                 // host has taken it.
@@ -263,12 +267,13 @@ impl Claims {
             routing::remove_address(netlink, link, address)?;
             present.remove(key);
         }
-        for key @ &(address, link) in wanted
-            .difference(&routed)
-            .filter(|key| present.get(key).is_none_or(|left| *left < self.lifetime))
-        {
-            let result =
-                routing::put_address(netlink, network, link, address, self.lifetime + LINGER);
+        for key @ &(address, link) in wanted.difference(&routed) {
+            let lifetime = self.choose_lifetime(address);
+            if present.get(key).is_some_and(|left| *left >= lifetime) {
+                continue;
+            }
+
+            let result = routing::put_address(netlink, network, link, address, lifetime + LINGER);
             match (result, self.all.get_mut(&address)) {
                 (Err(error), Some(claim)) => claim.block(error.to_string(), Instant::now()),
                 (Ok(()), Some(claim)) if claim.is_hosted() && !present.contains_key(key) => {
@@ -278,6 +283,15 @@ impl Claims {
             }
         }
         Ok(has_changed)
+    }
+
+    /// The minimum remaining lifetime of an address on its interface, in seconds.
+    fn choose_lifetime(&self, address: IpAddr) -> u32 {
+        let mut longest_lease = self.restart_lease;
+        if self.floating.contains(&address) {
+            longest_lease = longest_lease.max(LONG_RESTART_LEASE);
+        }
+        u32::try_from(longest_lease.as_secs()).unwrap_or(0) + LINGER
     }
 
     /// Passes the routed IPs in `wanted` to the advertiser, and returns them.
@@ -293,10 +307,11 @@ impl Claims {
             .agent_addresses()
             .map(|own| (own.network.addr(), own.link))
             .collect();
-        for (address, error) in self
-            .advertiser
-            .set_hosted_ips(routed.clone(), !routed.is_subset(&present))
-        {
+        for (address, error) in self.advertiser.set_hosted_ips(
+            routed.clone(),
+            &self.floating,
+            !routed.is_subset(&present),
+        ) {
             self.all
                 .entry(address)
                 .and_modify(|claim| claim.block(error.to_string(), Instant::now()));
@@ -305,14 +320,19 @@ impl Claims {
     }
 
     /// Sends the probes and announcements that are due. Returns whether a claim has become clear.
-    pub fn send_frames(&mut self, lan: &Lan, now: Instant, which: fn(&Claim) -> bool) -> bool {
+    pub fn send_frames(
+        &mut self,
+        lan: &Lan,
+        now: Instant,
+        which: impl Fn(IpAddr, &Claim) -> bool,
+    ) -> bool {
         let mut frames = Vec::new();
         let mut requests = Vec::new();
         let mut has_cleared = false;
         for (address, claim) in self
             .all
             .iter_mut()
-            .filter(|(_, claim)| claim.phase != Phase::Clear && which(claim))
+            .filter(|(address, claim)| claim.phase != Phase::Clear && which(**address, claim))
         {
             let frame = claim.next_frame(now);
             has_cleared |= claim.phase == Phase::Clear;

@@ -69,6 +69,15 @@ impl DesiredState {
                 .is_none_or(|assignment| assignment.epoch != epoch)
     }
 
+    /// The floating IPs of this Node's Pods.
+    pub fn list_local_floating_ips(&self) -> impl Iterator<Item = IpAddr> {
+        let local = self
+            .floating
+            .iter()
+            .filter(|(_, target)| !target.uid.is_empty());
+        local.map(|(address, _)| *address)
+    }
+
     fn apply_floating_update(&mut self, update: v1::FloatingUpdate) {
         if update.is_whole {
             self.floating.clear();

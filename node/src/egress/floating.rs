@@ -39,6 +39,54 @@ pub struct FloatingPlan {
     /// The Pod IPs whose outbound traffic is dropped: the interface is gone although the Pod is
     /// listed, or the reverse.
     pub blocked: BTreeSet<IpAddr>,
+    /// Those of `local` whose Pod the kernel can tell from the next one with its address.
+    pub guards: BTreeMap<IpAddr, Guard>,
+}
+
+impl FloatingPlan {
+    /// A warning if a mapping would not be safe without an agent.
+    pub fn describe_unguarded(&self) -> Option<String> {
+        let address = self
+            .local
+            .keys()
+            .find(|address| !self.guards.contains_key(address))?;
+        Some(format!(
+            "floating IP {address} has no long lease, because nftables cannot match its Pod's own \
+             interface"
+        ))
+    }
+}
+
+/// The only way by which the packets of a mapping may reach or leave its Pod.
+#[derive(Clone, Copy, PartialEq)]
+pub struct Guard {
+    pub pod: IpAddr,
+    /// The link of the Pod's route.
+    pub link: u32,
+    /// The Pod's port, if that link is a bridge.
+    pub port: Option<u32>,
+}
+
+impl Guard {
+    /// `None` if other Pods may be behind the same interface.
+    pub fn find(network: &Network, pod: IpAddr, interface: u32) -> Option<Guard> {
+        let route = network
+            .route_to(pod)
+            .filter(|route| route.gateway.is_none())?;
+        let link = network.links.get(&interface)?;
+        if !matches!(link.kind.as_str(), "veth" | "netkit") {
+            return None;
+        }
+
+        let is_port =
+            link.master == Some(route.link) && !network.outward_veths.contains(&interface);
+        let has_host_route = route.link == interface && route.destination == pod.into();
+        (is_port || has_host_route).then_some(Guard {
+            pod,
+            link: route.link,
+            port: is_port.then_some(interface),
+        })
+    }
 }
 
 pub struct Ties {
@@ -140,6 +188,8 @@ impl Ties {
             );
             if network.links.contains_key(&link) {
                 plan.local.insert(address, pod);
+                let guard = Guard::find(network, pod, link);
+                plan.guards.extend(guard.map(|guard| (address, guard)));
             } else {
                 plan.blocked.insert(pod);
             }

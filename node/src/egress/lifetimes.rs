@@ -57,14 +57,17 @@ pub struct Lifetimes {
     netlink: Netlink,
     installed: LinkAddresses,
     last: Option<Renewal>,
+    interval_max: Duration,
 }
 
 impl Lifetimes {
-    pub fn open() -> io::Result<Lifetimes> {
+    /// A crash shortens a lifetime by the time since its renewal, which `interval_max` limits.
+    pub fn open(interval_max: Duration) -> io::Result<Lifetimes> {
         Ok(Lifetimes {
             netlink: Netlink::open_route()?,
             installed: LinkAddresses::new(),
             last: None,
+            interval_max,
         })
     }
 
@@ -76,6 +79,12 @@ impl Lifetimes {
         } else {
             now + RETRY_INTERVAL
         })
+    }
+
+    /// Leaves these addresses on their link, because they now follow another lease.
+    pub fn forget_addresses(&mut self, addresses: &LinkAddresses) {
+        self.installed
+            .retain(|address| !addresses.contains(address));
     }
 
     /// Reconciles the addresses with `wanted`, for a lease that lasts until `end`. Returns those
@@ -95,7 +104,8 @@ impl Lifetimes {
             }
         }
         let now = Instant::now();
-        let renewal = Renewal::new(now, end);
+        let mut renewal = Renewal::new(now, end);
+        renewal.next = now + (renewal.next - now).min(self.interval_max);
         let is_due = is_forced
             || self.installed != wanted
             || self

@@ -74,6 +74,6 @@ mod witness;
 
 pub use cleanup::cleanup;
 pub use cold_start::ColdStart;
-pub use options::GatewayOptions;
+pub use options::{FloatingOptions, GatewayOptions};
 pub use state::State;
 pub use threads::run;

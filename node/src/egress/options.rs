@@ -45,6 +45,26 @@ pub struct GatewayOptions {
     pub hook_priority: i32,
 }
 
+/// The configuration of a Node's floating IPs.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct FloatingOptions {
+    /// Whether they outlast a crashed or cut-off agent by 40 s. That is the default.
+    pub has_long_lease: bool,
+    /// Whether that lease lasts five minutes for a restart. By default,
+    /// [`GatewayOptions::restart_lease`] applies to them too.
+    pub has_long_restart_lease: bool,
+}
+
+impl Default for FloatingOptions {
+    fn default() -> FloatingOptions {
+        FloatingOptions {
+            has_long_lease: true,
+            has_long_restart_lease: false,
+        }
+    }
+}
+
 /// A class of routes. Each has a packet mark, and all but `DIRECT` and `BRIDGED` have a routing
 /// table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

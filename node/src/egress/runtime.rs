@@ -70,7 +70,7 @@ impl Runtime {
                     Input::Timer
                 }
                 order = order => match order {
-                    Ok(order) => Input::Order(Box::new(order)),
+                    Ok((order, extension)) => Input::Order(Box::new(order), extension),
                     Err(error) => {
                         self.drop_stream(&mut leader, error.to_string());
                         Input::StreamEnded
@@ -105,7 +105,7 @@ impl Runtime {
     /// A thread that has exited is noticed by its other channel.
     fn execute_output(&mut self, output: Output, leader: &mut Option<Leader>) -> ControlFlow<()> {
         match output {
-            Output::Heartbeat(mut report) => {
+            Output::Heartbeat(mut report, extension) => {
                 report.lacks_rules |= self
                     .state
                     .readings()
@@ -114,7 +114,7 @@ impl Runtime {
                 self.state.readings().error =
                     Some(report.trouble.clone()).filter(|why| !why.is_empty());
                 if let Some(leader) = leader {
-                    leader.send_report(*report);
+                    leader.send_report(*report, extension);
                 }
                 self.failpoints.stop_if_set("sent");
             }

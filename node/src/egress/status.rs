@@ -1,6 +1,7 @@
 //! The data plane's status, which the session reports to the leader.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
@@ -35,6 +36,9 @@ pub struct DataPlaneStatus {
     pub applied: OrderId,
     /// The Nodes to probe through the tunnel.
     pub peers: BTreeSet<String>,
+    /// The floating IPs that the kernel keeps from any other Pod. `None` while the previous agent's
+    /// tables are in use.
+    pub guarded_ips: Option<BTreeSet<IpAddr>>,
 }
 
 pub struct Reporter {
@@ -114,7 +118,7 @@ impl Reporter {
             v1::CarriedAddress {
                 address: address.to_string(),
                 epoch: claim.epoch,
-                realised: claim.is_hosted() && (claim.epoch == 0 || !claims.is_suspended),
+                realised: claim.is_hosted() && (claim.epoch == 0 || claims.leased.covers(*address)),
                 obstacle: claim.blocker.clone().unwrap_or_default(),
                 packets,
                 bytes,

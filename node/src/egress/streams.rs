@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_api::pace::reconnect_pause;
-use holdfast_api::v1::session_request::Request;
-use holdfast_api::v1::session_response::Response;
-use holdfast_api::v1::{NodeOrder, NodeReport, SessionRequest, SessionResponse, Welcome};
+use holdfast_api::v1::{
+    AgentMessage, LeaderMessage, NodeOrder, NodeReport, OrderExtension, ReportExtension, Welcome,
+};
 use holdfast_backoff::ExponentialBackoff;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -50,35 +50,33 @@ pub struct Leader {
     pub welcome: Welcome,
     is_broken: bool,
     controller: Arc<Controller>,
-    requests: mpsc::Sender<SessionRequest>,
-    responses: Streaming<SessionResponse>,
+    requests: mpsc::Sender<AgentMessage>,
+    responses: Streaming<LeaderMessage>,
     _in_use: oneshot::Sender<()>,
     _lent: Arc<Channel>,
 }
 
 impl Leader {
     /// After a failure, nothing more is sent, and [`Leader::receive_order`] fails.
-    pub fn send_report(&mut self, report: NodeReport) {
-        let request = SessionRequest {
-            request: Some(Request::Report(report)),
-        };
+    pub fn send_report(&mut self, report: NodeReport, extension: ReportExtension) {
+        let request = AgentMessage::from_report(report, extension);
         self.is_broken = self.is_broken || self.requests.try_send(request).is_err();
     }
 
-    pub async fn receive_order(&mut self) -> Result<NodeOrder, StreamError> {
+    pub async fn receive_order(&mut self) -> Result<(NodeOrder, OrderExtension), StreamError> {
         if self.is_broken {
             return Err(StreamError::Send);
         }
         loop {
-            let response = self.responses.message().await?;
-            if let Some(Response::Order(order)) = response.ok_or(StreamError::Closed)?.response {
+            let response = self.responses.message().await?.ok_or(StreamError::Closed)?;
+            if let Some(order) = response.order {
                 if order.lease != 0 {
                     self.controller
                         .heartbeat_filter
                         .lock()
                         .record_grant(Instant::now());
                 }
-                return Ok(order);
+                return Ok((order, response.extension.unwrap_or_default()));
             }
         }
     }
@@ -170,13 +168,11 @@ async fn open_stream(
 ) -> Result<Leader, Status> {
     let (requests, unsent) = mpsc::channel(UNSENT_MAX);
     let send_hello = || {
-        drop(requests.try_send(SessionRequest {
-            request: Some(Request::Hello(controller.agent.clone())),
-        }));
+        drop(requests.try_send(AgentMessage::from_hello(controller.agent.clone())));
     };
     send_hello();
     let client = replica.build_client(replica.read_token()?, HANDSHAKE_TIMEOUT)?;
-    let mut responses = client.session(ReceiverStream::new(unsent)).await?;
+    let mut responses = client.extended_session(ReceiverStream::new(unsent)).await?;
     let lent = controller.client().borrow_connection(&client);
 
     let first = loop {
@@ -186,7 +182,7 @@ async fn open_stream(
             Err(_) => {}
         }
     };
-    let Some(Response::Welcome(welcome)) = first.and_then(|first| first.response) else {
+    let Some(welcome) = first.and_then(|first| first.welcome) else {
         return Err(Status::unavailable("the replica closed the stream"));
     };
 

@@ -3,6 +3,10 @@
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
+use std::sync::OnceLock;
+
+use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
+use tracing::warn;
 
 use super::checks::read_sysctl;
 use super::fence;
@@ -10,7 +14,7 @@ use super::plan::Plan;
 use super::ruleset::{self, BRIDGE, INET, SelectedTraffic, TUNNEL};
 use super::state::State;
 use crate::netlink::conntrack;
-use crate::netlink::nft::{self, KernelTable, Transaction};
+use crate::netlink::nft::{self, Hook, KernelTable, Table, TableId, Transaction};
 use crate::netlink::socket::Netlink;
 
 /// The kernel loads these on demand, unless they are built in.
@@ -71,7 +75,7 @@ pub fn write_tables(
         match table {
             Some(table) => {
                 transaction.reconcile_table(&table, &present);
-                if id != TUNNEL {
+                if id == INET || (id == BRIDGE && plan.bridges().next().is_some()) {
                     transaction.ensure_elements_absent(&ruleset::build_seen_set(id, new_pods()));
                 }
             }
@@ -80,6 +84,23 @@ pub fn write_tables(
         }
     }
     commit(transaction, netlink).map(|()| was_missing)
+}
+
+/// Whether the kernel has `CONFIG_NF_TABLES_BRIDGE`.
+pub fn can_filter_bridges(netlink: &Netlink) -> bool {
+    static IS_SUPPORTED: OnceLock<bool> = OnceLock::new();
+    *IS_SUPPORTED.get_or_init(|| {
+        let mut table = Table::new(TableId(BRIDGE.0, "holdfast-trial"));
+        table.add_chain("trial", Some(Hook::Filter(PreRouting, 0)), []);
+
+        let mut trial = Transaction::begin();
+        trial.ensure_table(&table);
+        trial.remove_table(table.id);
+        trial
+            .commit(netlink)
+            .inspect_err(|error| warn!(%error, "nftables cannot filter bridges"))
+            .is_ok()
+    })
 }
 
 /// Ends the mappings of these floating IPs and Pod IPs in the previous agent's table.

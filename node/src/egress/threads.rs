@@ -14,7 +14,7 @@ use super::cold_start::ColdStart;
 use super::data_plane::{Channels, DataPlane, Event};
 use super::failpoints::Failpoints;
 use super::fence::{Fence, Writer};
-use super::options::GatewayOptions;
+use super::options::{FloatingOptions, GatewayOptions};
 use super::peers::Peers;
 use super::runtime::Runtime;
 use super::session::Session;
@@ -31,6 +31,7 @@ use crate::netlink::{monitor, neighbours};
 /// shutdown.
 pub async fn run(
     options: GatewayOptions,
+    floating: FloatingOptions,
     controller: Arc<Controller>,
     run_dir: PathBuf,
     cold_start: ColdStart,
@@ -72,7 +73,7 @@ pub async fn run(
             drop(peers_changed.send(Event::KernelChanged));
         })?;
     let claims = Claims::inherit(
-        fence.allowed_ips(),
+        &fence,
         &Network::read(&Netlink::open_route()?)?,
         &options,
         advertiser,
@@ -106,6 +107,7 @@ pub async fn run(
         let stop = stop_receiver;
         let session = Session::new(
             options,
+            floating,
             fence,
             witness,
             failpoints.clone(),

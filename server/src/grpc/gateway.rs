@@ -8,9 +8,11 @@ use std::time::{Duration, Instant};
 use axum::routing::post;
 use futures::stream::{BoxStream, TryStreamExt};
 use holdfast_api::gateway::REPORT_BYTES_MAX;
-use holdfast_api::v1::gateway_server::{self, Gateway as _, GatewayServer};
-use holdfast_api::v1::{self, session_request};
-use holdfast_egress::{Event, Gateway, Hello, Responses, Term, may_serve_agents, record};
+use holdfast_api::v1;
+use holdfast_api::v1::gateway_server::{self, GatewayServer};
+use holdfast_egress::{
+    Event, Gateway, Hello, LeaderMessages, Term, TermEvent, may_serve_agents, record,
+};
 use holdfast_raft::Node;
 use holdfast_statemachine::session::{Liveness, PutSessions};
 use holdfast_statemachine::{Action, Ledger, Mode};
@@ -42,7 +44,7 @@ const BGP_PEERS_MAX: usize = 64;
 const TERM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The channel to the term's task, while this replica is the leader.
-type TermSender = Option<mpsc::Sender<Event>>;
+type TermSender = Option<mpsc::Sender<TermEvent>>;
 
 pub struct GatewayService {
     node: Node,
@@ -90,7 +92,7 @@ impl GatewayService {
         let session = async move |request: axum::extract::Request| {
             unbuffered::encode_response(
                 service
-                    .session(unbuffered::decode_request(request, REPORT_BYTES_MAX))
+                    .open_session(unbuffered::decode_request(request, REPORT_BYTES_MAX))
                     .await,
             )
         };
@@ -98,6 +100,49 @@ impl GatewayService {
             .into_axum_router()
             .route(SESSION_PATH, post(session))
             .into()
+    }
+
+    async fn open_session(
+        &self,
+        request: Request<Streaming<v1::AgentMessage>>,
+    ) -> Result<Response<BoxStream<'static, Result<v1::LeaderMessage, Status>>>, Status> {
+        let caller = Caller::of(request.extensions());
+        let mut requests = request.into_inner();
+        let first = timeout(HELLO_TIMEOUT, requests.message()).await;
+        let hello = first.unwrap_or(Ok(None))?.and_then(|first| first.hello);
+
+        let agent = authorize_agent(&caller, hello.as_ref())?;
+        self.gateway
+            .as_ref()
+            .map_err(|why| refused(why))?
+            .note_stream();
+        if caller.role != Role::Node {
+            Audit::begin(
+                caller.clone(),
+                "Session",
+                vec![format!("Node {}", agent.node)],
+            )
+            .finish(["opened"], None);
+        }
+
+        let (responses, unsent) = mpsc::channel(ORDERS_MAX);
+        let hello = Hello {
+            agent,
+            pod_uid: caller.pod_uid.clone(),
+            node_uid: caller.node_uid.clone(),
+            is_fresh: self.leading.borrow().is_some(),
+        };
+        tokio::spawn(forward_reports(
+            self.leading.clone(),
+            hello,
+            requests,
+            responses,
+            self.last_seen.clone(),
+            self.callers.clone(),
+        ));
+
+        let responses = ReceiverStream::new(unsent).map_ok(|response| *response);
+        Ok(Response::new(Box::pin(responses)))
     }
 
     /// Sends a query to the term's task, and waits for its response.
@@ -117,7 +162,7 @@ impl GatewayService {
             .clone()
             .ok_or_else(|| unavailable("this replica is not the leader", None))?;
         let (asked, answer) = oneshot::channel();
-        drop(term.send(question(asked)).await);
+        drop(term.send(question(asked).into()).await);
         answer
             .await
             .ok()
@@ -143,7 +188,7 @@ async fn run_leader_terms(
                     await_adoption(&node).await;
                     begin.send_replace(true);
                     Term::new(node.clone(), term, gateway.clone())
-                        .run(events)
+                        .serve(events)
                         .await;
                 }
                 // The sessions stay in the ledger, because their leases may still run.
@@ -198,8 +243,8 @@ async fn await_adoption(node: &Node) {
 async fn forward_reports(
     mut leading: watch::Receiver<TermSender>,
     hello: Hello,
-    mut requests: Streaming<v1::SessionRequest>,
-    responses: Responses,
+    mut requests: Streaming<v1::AgentMessage>,
+    responses: LeaderMessages,
     last_seen: Arc<LastSeen>,
     callers: CallingAgents,
 ) -> Option<()> {
@@ -218,13 +263,9 @@ async fn forward_reports(
     let agent = hello.agent.clone();
     let stream = rand::random();
     let is_open = responses.downgrade();
-    term.send(Event::Opened {
-        hello,
-        stream,
-        responses,
-    })
-    .await
-    .ok()?;
+    term.send(TermEvent::opened(hello, stream, responses))
+        .await
+        .ok()?;
     loop {
         let request = tokio::select! {
             request = requests.message() => request.ok().flatten().filter(|_| is_open.strong_count() > 0),
@@ -232,28 +273,24 @@ async fn forward_reports(
         };
         let Some(request) = request else { break };
         callers.record_call(&agent.node);
-        if let Some(session_request::Request::Report(mut report)) = request.request {
+        if let Some(mut report) = request.report {
             if !last_seen.try_record_report(&agent, Instant::now()) {
                 break;
             }
 
             sanitize_report(&mut report);
-            term.send(Event::Received {
-                node: agent.node.clone(),
+            let extension = request.extension.unwrap_or_default();
+            term.send(TermEvent::reported(
+                agent.node.clone(),
                 stream,
-                report: Some(Box::new(report)),
-            })
+                report,
+                extension,
+            ))
             .await
             .ok()?;
         }
     }
-    term.send(Event::Received {
-        node: agent.node,
-        stream,
-        report: None,
-    })
-    .await
-    .ok()
+    term.send(TermEvent::closed(agent.node, stream)).await.ok()
 }
 
 /// Truncates a report's texts and strips control characters, because they may end up in a status.
@@ -300,54 +337,13 @@ fn sanitize_report(report: &mut v1::NodeReport) {
 impl gateway_server::Gateway for GatewayService {
     type SessionStream = BoxStream<'static, Result<v1::SessionResponse, Status>>;
 
+    /// Never called: the route of [`GatewayService::add_routes`] takes precedence, because these
+    /// types would lose the extensions.
     async fn session(
         &self,
-        request: Request<Streaming<v1::SessionRequest>>,
+        _: Request<Streaming<v1::SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let caller = Caller::of(request.extensions());
-        let mut requests = request.into_inner();
-        let hello = match timeout(HELLO_TIMEOUT, requests.message())
-            .await
-            .unwrap_or(Ok(None))?
-            .and_then(|it| it.request)
-        {
-            Some(session_request::Request::Hello(agent)) => Some(agent),
-            _ => None,
-        };
-
-        let agent = authorize_agent(&caller, hello.as_ref())?;
-        self.gateway
-            .as_ref()
-            .map_err(|why| refused(why))?
-            .note_stream();
-        if caller.role != Role::Node {
-            Audit::begin(
-                caller.clone(),
-                "Session",
-                vec![format!("Node {}", agent.node)],
-            )
-            .finish(["opened"], None);
-        }
-
-        let (responses, unsent) = mpsc::channel(ORDERS_MAX);
-        let hello = Hello {
-            agent,
-            pod_uid: caller.pod_uid.clone(),
-            node_uid: caller.node_uid.clone(),
-            is_fresh: self.leading.borrow().is_some(),
-        };
-        tokio::spawn(forward_reports(
-            self.leading.clone(),
-            hello,
-            requests,
-            responses,
-            self.last_seen.clone(),
-            self.callers.clone(),
-        ));
-
-        let responses: Self::SessionStream =
-            Box::pin(ReceiverStream::new(unsent).map_ok(|response| *response));
-        Ok(Response::new(responses))
+        Err(Status::internal("sessions have a route of their own"))
     }
 
     async fn describe(

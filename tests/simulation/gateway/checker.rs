@@ -14,9 +14,12 @@ pub struct Checker {
     pub healthy: BTreeSet<usize>,
     /// The Node of each floating IP that has settled, until its Pod is deleted.
     pub floating_hosts: BTreeMap<IpAddr, usize>,
+    /// An IP that this Node must host, whatever becomes of its agent.
+    pub kept_ip: Option<(IpAddr, usize)>,
     pub ports: BTreeMap<IpAddr, PortUsage>,
     /// An agent of 0.1.0 has no shared ports, and cannot tell a new leader which are in use.
     pub ignores_ports: bool,
+    /// The Nodes that pass an IP under the normal lease.
     passing: BTreeSet<usize>,
     /// The Nodes whose lease has expired while they passed an IP, until they pass one again.
     expired: BTreeSet<usize>,
@@ -42,10 +45,11 @@ impl Checker {
                 self.expired.insert(number);
             }
             let ips = machine.passing_ips();
-            let has_resumed = !ips.is_empty() && self.expired.remove(&number);
+            let is_passing = !ips.is_empty() && kernel.lease_left().is_some();
+            self.passing.extend(is_passing.then_some(number));
+            let has_resumed = is_passing && self.expired.remove(&number);
 
             for ip in ips {
-                self.passing.insert(number);
                 if let Some(other) = hosts.insert(ip, name) {
                     return Some(format!("{other} and {name} both pass {ip}"));
                 }
@@ -68,6 +72,12 @@ impl Checker {
 
     /// A Pod loses its floating IP only with its Node's lease, or if the agent is rolled back.
     fn find_lost_floating_ip(&mut self, machines: &[Machine]) -> Option<String> {
+        if let Some((ip, node)) = self.kept_ip
+            && !machines[node].hosts_ip(ip)
+        {
+            return Some(format!("n{node} has lost {ip} within its long lease"));
+        }
+
         self.floating_hosts.retain(|_, node| {
             self.healthy.contains(node) && machines[*node].release == Release::Current
         });

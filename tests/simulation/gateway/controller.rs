@@ -87,18 +87,22 @@ impl Leader {
             self.inputs.push_back(match request {
                 Request::Hello(hello) => Input::Opened { stream, hello },
                 Request::Close => Input::Closed { node, stream },
-                Request::Heartbeat(report) => {
+                Request::Heartbeat(report, extension) => {
                     let renewal = self.renewer.begin_renewal(stream, &report, now);
                     if let Some(grant) = renewal.and_then(|it| {
                         self.renewer
                             .finish_renewal(it, is_leader, self.last_turn, now)
                     }) {
-                        network.send_response(stream, StreamOutput::Order(Box::new(grant)));
+                        network.send_response(
+                            stream,
+                            StreamOutput::Order(Box::new(grant), v1::OrderExtension::default()),
+                        );
                     }
                     Input::Heartbeat {
                         node,
                         stream,
                         report,
+                        extension,
                         is_renewed: renewal.is_some(),
                     }
                 }

@@ -82,7 +82,14 @@ impl World {
             .iter()
             .position(|machine| machine.passing_ips().contains(&ip));
 
-        let is_right = host == expected && host.is_none_or(|node| self.machines[node].hosts_ip(ip));
+        let is_right = match expected {
+            Some(node) => host == expected && self.machines[node].hosts_ip(ip),
+            // No agent is there to release it before its lease ends.
+            None => host.is_none_or(|node| {
+                let machine = &self.machines[node];
+                !machine.has_agent() && machine.boot.kernel.lease_left().is_none()
+            }),
+        };
         (!is_right).then(|| format!("Node {expected:?} should host {ip}, and {host:?} passes it"))
     }
 
@@ -104,7 +111,11 @@ impl World {
             (Some(release), Some(Realised::Blocked(why))) => {
                 release < Release::Current && why.contains("too old")
             }
-            (None, Some(Realised::Pending(why) | Realised::Blocked(why))) => why.contains("leak"),
+            (None, Some(Realised::Pending(why) | Realised::Blocked(why))) => {
+                let is_passing = machine.passing_ips().contains(&key.1);
+                why.contains(if is_passing { "long lease" } else { "leak" })
+            }
+            (None, Some(Realised::Impaired(_, why))) => why.contains("long lease"),
             _ => false,
         };
         (!is_right).then(|| format!("{} on {} has the status {state:?}", pod.name, machine.name))
@@ -147,14 +158,19 @@ impl World {
     }
 }
 
-const HOST: usize = 7;
-const NEXT: usize = 6;
+pub const HOST: usize = 7;
+pub const NEXT: usize = 6;
+/// The long lease and its margin, which follow a `FAILOVER`.
+pub const LONG_WAIT: u64 = 41_600;
+/// The same for a restart.
+pub const LONGEST_WAIT: u64 = 312_000;
 
 /// A cluster with idle Nodes, in which `HOST` has the egress IPs and one floating IP.
-fn start_with_pod() -> World {
+pub fn start_with_pod() -> World {
     let mut world = start(HOST + 1, Release::Current);
     world.start_floating_pod(0, HOST);
     world.settle_floating_ips(2_000);
+    world.run_for(2_000);
     world.watch_floating_ips();
     world
 }
@@ -163,7 +179,7 @@ fn start_with_pod() -> World {
 fn move_pod_off_isolated_host(world: &mut World) {
     world.add_fault(HOST, NodeFault::InMinority, FOREVER);
     world.start_floating_pod(0, NEXT);
-    world.settle_floating_ips(FAILOVER + 1_000);
+    world.settle_floating_ips(FAILOVER + LONG_WAIT + 1_000);
 }
 
 #[test]
@@ -199,6 +215,7 @@ fn a_floating_ip_returns_with_its_agent() {
     let mut world = start_with_pod();
     world.add_fault(HOST, NodeFault::Down, FOREVER);
     world.machines[HOST].kill_agent(&mut world.network);
+    world.run_for(LONG_WAIT);
     world.settle_floating_ips(FAILOVER + 1_000);
 
     world.machines[HOST].faults.clear();

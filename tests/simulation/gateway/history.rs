@@ -14,8 +14,9 @@ use rand::RngExt;
 
 use crate::api::{IPS, NodeObject};
 use crate::controller::ControllerFault;
+use crate::floating::{LONG_WAIT, LONGEST_WAIT};
 use crate::floating_set::FloatingSet;
-use crate::machine::{NodeFault, Release};
+use crate::machine::{FloatingLease, NodeFault, Release};
 use crate::world::World;
 
 const ROUNDS: usize = 3;
@@ -30,8 +31,29 @@ const FOREVER: u64 = 1_000_000;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Workload {
     Egresses,
-    /// Also a StatefulSet whose Pods have floating IPs.
+    /// Also a StatefulSet whose Pods have floating IPs, at cluster version 5.
     WithFloatingIps,
+    /// The same at the newest version, with outages that outlast the long lease.
+    WithLongLeases,
+}
+
+impl Workload {
+    fn last_version(self) -> u32 {
+        if self == Workload::WithFloatingIps {
+            5
+        } else {
+            NEWEST
+        }
+    }
+
+    /// How much longer an IP may wait for a Node that is gone.
+    fn long_wait(self) -> u64 {
+        if self == Workload::WithLongLeases {
+            LONGEST_WAIT
+        } else {
+            0
+        }
+    }
 }
 
 /// Durations are in milliseconds.
@@ -63,6 +85,8 @@ enum Event {
     SchedulePod(u8, usize),
     StartSandbox(u8),
     DeletePod(u8),
+    /// The agent restarts with this option, and its successor starts after this time.
+    Reconfigure(usize, FloatingLease, u64),
 }
 
 /// What a round has done so far, and thus which leases may expire.
@@ -78,6 +102,7 @@ struct Damage {
 
 struct History {
     world: World,
+    workload: Workload,
     backup: Vec<(Key, Row)>,
     damage: Damage,
     oldest_release: Release,
@@ -86,7 +111,7 @@ struct History {
 /// Returns the digest of its messages.
 pub fn run_history(seed: u64, workload: Workload) -> u64 {
     let mut history = History::start(seed, workload);
-    if workload == Workload::WithFloatingIps {
+    if workload != Workload::Egresses {
         history.start_floating_pods();
     }
 
@@ -100,11 +125,11 @@ pub fn run_history(seed: u64, workload: Workload) -> u64 {
 
 impl History {
     fn start(seed: u64, workload: Workload) -> History {
-        // Floating IPs need the newest version, and agents that forward.
-        let has_floating_ips = workload == Workload::WithFloatingIps;
+        // Floating IPs need version 5, and agents that forward.
+        let has_floating_ips = workload != Workload::Egresses;
         // Cilium policies need version 3.
         let version = if seed % 5 > 1 || has_floating_ips {
-            NEWEST
+            workload.last_version()
         } else if seed.is_multiple_of(3) {
             3
         } else {
@@ -141,6 +166,7 @@ impl History {
         History {
             backup: world.controller.back_up(),
             world,
+            workload,
             damage: Damage::default(),
             oldest_release,
         }
@@ -179,6 +205,11 @@ impl History {
             3 => self.deselect_nodes(),
             _ => {}
         }
+        let has_outage = self.workload == Workload::WithLongLeases && self.draw(2) == 0;
+        if has_outage {
+            self.strand_pod();
+        }
+
         // Each round has its own few kinds of events, so that rare combinations and long runs of
         // one kind both occur.
         let kinds: Vec<u64> = (0..=self.draw(5)).map(|_| self.draw(30)).collect();
@@ -200,6 +231,42 @@ impl History {
             };
             self.world.run_for(pause);
         }
+
+        if has_outage {
+            let rest = self.draw(LONG_WAIT + 10_000);
+            self.world.run_for(rest);
+        }
+    }
+
+    /// Takes the agent from a Pod with a floating IP, or changes its options.
+    fn strand_pod(&mut self) {
+        let ordinal = self
+            .world
+            .network
+            .random
+            .random_range(0..FloatingSet::REPLICAS);
+        let Some(node) = self
+            .world
+            .api
+            .floating
+            .pods
+            .get(&ordinal)
+            .map(|pod| pod.node)
+        else {
+            return;
+        };
+
+        let millis = self.draw(90_000);
+        let event = match self.draw(7) {
+            0 => Event::Crash(node, millis),
+            1 => Event::Node(node, NodeFault::InMinority, millis),
+            2 => Event::Node(node, NodeFault::CutToLeader, millis),
+            3 => Event::Node(node, NodeFault::CommitsBlocked, millis),
+            4 => Event::Reconfigure(node, FloatingLease::Long, millis),
+            5 => Event::Reconfigure(node, FloatingLease::LongExceptRestarts, millis / 4),
+            _ => Event::Reconfigure(node, FloatingLease::Short, millis / 4),
+        };
+        self.run_event(event);
     }
 
     fn draw_event(&mut self, kind: u64) -> Event {
@@ -358,7 +425,9 @@ impl History {
                 }
             }
             Event::EndRollbackWindow => {
-                _ = world.operate(Action::RaiseRules(RaiseRules { to: NEWEST }));
+                _ = world.operate(Action::RaiseRules(RaiseRules {
+                    to: self.workload.last_version(),
+                }));
             }
             Event::TroubledMove(ip, node, millis) => self.trouble_move(ip, node, millis),
             Event::Rebalance => _ = world.rebalance_ips(),
@@ -366,6 +435,11 @@ impl History {
             Event::SchedulePod(ordinal, node) => world.schedule_floating_pod(ordinal, node),
             Event::StartSandbox(ordinal) => world.api.edit_floating_set().start_sandbox(ordinal),
             Event::DeletePod(ordinal) => world.delete_floating_pod(ordinal),
+            Event::Reconfigure(node, lease, millis) => {
+                world.add_fault(node, NodeFault::Down, millis);
+                world.machines[node].floating_lease = lease;
+                world.machines[node].terminate_agent(true, &mut world.network);
+            }
         }
     }
 
@@ -420,6 +494,7 @@ impl History {
             Event::Node(node, ..)
             | Event::Crash(node, _)
             | Event::PowerCut(node, _)
+            | Event::Reconfigure(node, ..)
             | Event::Reboot(node)
             | Event::DeleteNode(node)
             | Event::OutOfService(node) => _ = damage.failed_nodes.insert(node),
@@ -540,8 +615,10 @@ impl History {
                 node: world.machines[node].name.clone(),
             }));
         }
-        world.expect_within(RECOVERY_MS, "every IP is hosted", World::hosts_all_ips);
-        world.settle_floating_ips(RECOVERY_MS);
+
+        let limit = RECOVERY_MS + self.workload.long_wait();
+        world.expect_within(limit, "every IP is hosted", World::hosts_all_ips);
+        world.settle_floating_ips(limit);
 
         world.run_for(CALM_MS);
         world.expect_within(
@@ -549,7 +626,7 @@ impl History {
             "every IP is still hosted",
             World::hosts_all_ips,
         );
-        world.settle_floating_ips(RECOVERY_MS - CALM_MS);
+        world.settle_floating_ips(limit - CALM_MS);
     }
 
     fn lose_a_host(&mut self) {
@@ -572,6 +649,7 @@ impl History {
                 self.run_event(Event::StartPod(ordinal, next));
             }
         }
-        self.world.settle_floating_ips(5_000);
+        self.world
+            .settle_floating_ips(5_000 + self.workload.long_wait());
     }
 }

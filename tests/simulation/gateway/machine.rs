@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use holdfast_api::v1;
 use holdfast_egress::Hello;
 use holdfast_egress::engine::StreamOutput;
-use holdfast_node::GatewayOptions;
 use holdfast_node::simulated::{Boot, Effect, Process, Stimulus};
+use holdfast_node::{FloatingOptions, GatewayOptions};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 use rand::RngExt;
@@ -48,6 +48,17 @@ pub enum Release {
     Current,
 }
 
+/// The leases that an agent requests for floating IPs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FloatingLease {
+    #[default]
+    Long,
+    /// With an explicit `--restart-lease`.
+    LongExceptRestarts,
+    /// With `--floating-lease=short`. An agent of 0.5.0 sends the same messages.
+    Short,
+}
+
 #[derive(Default)]
 pub struct Machine {
     number: usize,
@@ -59,6 +70,7 @@ pub struct Machine {
     pub last_release: Release,
     /// The release of the next agent.
     pub release: Release,
+    pub floating_lease: FloatingLease,
     pub is_cilium_mode: bool,
     /// Whether the `DaemonSet` no longer selects this Node.
     pub is_deselected: bool,
@@ -102,13 +114,13 @@ impl Machine {
         self.is_pod_deleted != Some(true)
     }
 
-    /// The egress IPs that its kernel lets out.
+    /// The IPs that its kernel lets out.
     pub fn passing_ips(&self) -> Vec<IpAddr> {
-        self.boot
-            .kernel
-            .lease_left()
-            .map(|_| self.boot.kernel.carried_ips())
-            .unwrap_or_default()
+        let kernel = &self.boot.kernel;
+        match kernel.lease_left() {
+            Some(_) => kernel.carried_ips(),
+            None => kernel.long_leased_ips(),
+        }
     }
 
     /// Whether its kernel lets an IP out, and has the NAT rules for it.
@@ -199,9 +211,16 @@ impl Machine {
             restart_lease: RESTART_LEASE,
             ..GatewayOptions::default()
         };
+        let mut floating = FloatingOptions::default();
+        floating.has_long_lease =
+            self.release == Release::Current && self.floating_lease != FloatingLease::Short;
+        floating.has_long_restart_lease =
+            floating.has_long_lease && self.floating_lease == FloatingLease::Long;
+
         let process = Process::start(
             &self.name,
             options,
+            floating,
             &self.boot,
             network.random.random(),
             network.now,
@@ -292,7 +311,9 @@ impl Machine {
                         .for_each(|it| network.send_request(it, Request::Close));
                     return Some(Stimulus::Welcome(welcome));
                 }
-                (_, StreamOutput::Order(order)) => return Some(Stimulus::Order(order)),
+                (_, StreamOutput::Order(order, extension)) => {
+                    return Some(Stimulus::Order(order, extension));
+                }
                 (id, end @ (StreamOutput::Refuse(_) | StreamOutput::Close)) => {
                     let pause = if matches!(end, StreamOutput::Close) {
                         100
@@ -316,7 +337,7 @@ impl Machine {
         let Some(process) = &mut self.process else {
             return;
         };
-        if let Stimulus::Order(order) = &mut stimulus
+        if let Stimulus::Order(order, _) = &mut stimulus
             && release < Release::Current
         {
             order
@@ -331,7 +352,7 @@ impl Machine {
 
         for effect in process.handle_stimulus(stimulus, &mut self.boot, network.now) {
             match effect {
-                Effect::Heartbeat(mut report) => {
+                Effect::Heartbeat(mut report, extension) => {
                     if let Some(health) = &mut report.health
                         && self.has_fault(NodeFault::PoolUnserved)
                     {
@@ -343,7 +364,7 @@ impl Machine {
                     self.tamper.iter().for_each(|tamper| tamper(&mut report));
                     network.send_request(
                         self.stream.expect("the engine has a stream"),
-                        Request::Heartbeat(report),
+                        Request::Heartbeat(report, extension),
                     );
                 }
                 Effect::CloseStream => {

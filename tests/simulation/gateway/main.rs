@@ -14,6 +14,7 @@
 //! | `scenarios` | scripted cases: timing, remedies, and agents that lie |
 //! | `moves` | scripted planned moves |
 //! | `floating` | what must hold for floating IPs at rest, and scripted cases |
+//! | `long_lease` | scripted cases for the long lease of floating IPs |
 //! | `old_agents` | the one case in which `ports` excuses an agent of 0.3.0 |
 //!
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_HISTORIES` their number. `HOLDFAST_TRACE=1`
@@ -25,6 +26,7 @@ mod controller;
 mod floating;
 mod floating_set;
 mod history;
+mod long_lease;
 mod machine;
 mod moves;
 mod network;
@@ -51,7 +53,7 @@ fn random_histories_keep_ips_exclusive_leases_alive_and_failover_working() {
 
 #[test]
 fn random_histories_keep_floating_ips_with_their_pods() {
-    run_histories(Workload::WithFloatingIps);
+    run_histories(Workload::WithLongLeases);
 }
 
 /// In both, stale routes reach a new leader first. Only in 369 does the host report too.
@@ -137,7 +139,7 @@ fn run_histories(workload: Workload) {
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn a_seed_repeats_every_message() {
-    for workload in [Workload::Egresses, Workload::WithFloatingIps] {
+    for workload in [Workload::Egresses, Workload::WithLongLeases] {
         let run_seeds = || [1, 2, 3].map(|seed| run_history(seed, workload));
         let digests = run_seeds();
 

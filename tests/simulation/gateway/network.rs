@@ -16,7 +16,7 @@ use rand::{RngExt, SeedableRng};
 
 pub enum Request {
     Hello(Hello),
-    Heartbeat(Box<v1::NodeReport>),
+    Heartbeat(Box<v1::NodeReport>, v1::ReportExtension),
     Close,
 }
 
@@ -122,9 +122,9 @@ impl Network {
     }
 
     pub fn send_request(&mut self, id: u64, request: Request) {
-        if let Request::Heartbeat(report) = &request {
+        if let Request::Heartbeat(report, extension) = &request {
             self.heartbeats += 1;
-            self.record_message(id, &**report);
+            self.record_message(id, &**report, extension);
         }
         let arrival = self.draw_arrival();
         if let Some(stream) = self.streams.get_mut(&id) {
@@ -134,9 +134,9 @@ impl Network {
     }
 
     pub fn send_response(&mut self, id: u64, response: StreamOutput) {
-        if let StreamOutput::Order(order) = &response {
+        if let StreamOutput::Order(order, extension) = &response {
             self.routes_sent += order.routes.len();
-            self.record_message(id, &**order);
+            self.record_message(id, &**order, extension);
         }
         let arrival = self.draw_arrival();
         self.streams
@@ -144,9 +144,19 @@ impl Network {
             .and_modify(|it| it.responses.push_back((arrival, response)));
     }
 
-    fn record_message(&mut self, id: u64, message: &(impl Message + Debug)) {
+    fn record_message(
+        &mut self,
+        id: u64,
+        message: &(impl Message + Debug),
+        extension: &(impl Message + Debug),
+    ) {
         (self.now - self.start, id, message.encode_to_vec()).hash(&mut self.digest);
-        self.trace(&(self.streams.get(&id).map(|it| it.machine), message));
+        extension.encode_to_vec().hash(&mut self.digest);
+        self.trace(&(
+            self.streams.get(&id).map(|it| it.machine),
+            message,
+            extension,
+        ));
     }
 
     pub fn trace(&self, what: &dyn Debug) {

@@ -71,7 +71,7 @@ impl World {
             .depose_leader(self.network.now, &mut self.network);
     }
 
-    fn reinstall(&mut self) {
+    pub fn reinstall(&mut self) {
         self.change_leader();
         self.controller.restore(None, &self.network);
         self.api.has_changed = true;

@@ -31,6 +31,7 @@ use super::claims::Claims;
 use super::cold_start::ColdStart;
 use super::desired_state::DesiredState;
 use super::failpoints::Failpoints;
+use super::fence::Leased;
 use super::floating::Ties;
 use super::forwarder::Forwarder;
 use super::gateways::Gateways;
@@ -53,7 +54,7 @@ pub enum Event {
     /// A host on the LAN has claimed an IP by ARP or NDP.
     AddressClaimed(AddressClaim),
     /// The lease has expired, or is valid again.
-    Leased(bool),
+    Leased(Leased),
     /// The leader's lease duration.
     LeaseLength(Duration),
     /// The kernel's state or a BGP session has changed.
@@ -87,7 +88,7 @@ pub struct DataPlane {
     received: OrderId,
     dequeued: OrderId,
     orders: DesiredState,
-    is_leased: bool,
+    leased: Leased,
     /// Whether the kernel has reached the desired state. Any change by a later pass is then a
     /// repair.
     is_settled: bool,
@@ -159,7 +160,7 @@ impl DataPlane {
             received: OrderId::default(),
             dequeued: OrderId::default(),
             orders: DesiredState::default(),
-            is_leased: true,
+            leased: Leased::All,
             is_settled: false,
             has_rules: false,
             last_flush: None,
@@ -240,9 +241,9 @@ impl DataPlane {
             Event::AddressClaimed(claim) => {
                 return Continue(self.handle_address_claim(claim, now));
             }
-            Event::Leased(is_leased) => {
-                debug!(is_leased, "the lease has changed");
-                self.is_leased = is_leased;
+            Event::Leased(leased) => {
+                debug!(?leased, "the lease has changed");
+                self.leased = leased;
                 self.request_update(now);
             }
             Event::LeaseLength(lease) => self.claims.set_lease_duration(lease),
@@ -346,7 +347,10 @@ impl DataPlane {
             .send_probes(&self.lan, now, || list_answered(&self.netfilter, traffic));
 
         // All replies up to now have been handled, so a claim that is clear now had no conflict.
-        if self.is_leased && self.claims.send_frames(&self.lan, now, |_| true) {
+        if self
+            .claims
+            .send_frames(&self.lan, now, |address, _| self.leased.covers(address))
+        {
             debug!("the probes for an egress IP found no other host");
             self.failpoints.stop_if_set("probed");
             self.request_update(now);
@@ -357,7 +361,7 @@ impl DataPlane {
         let _span = debug_span!("pass", node = %self.node, order = self.dequeued.number).entered();
         debug!(
             is_settled = self.is_settled,
-            is_leased = self.is_leased,
+            is_leased = self.leased == Leased::All,
             assigned = ?self.orders.assignments.keys(),
             pod_routes = self.orders.routes.len(),
             "starting a pass"

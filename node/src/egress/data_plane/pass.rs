@@ -12,6 +12,7 @@ use super::{DataPlane, RESOLVE_TIMEOUT};
 use crate::egress::announce::{Claim, Phase};
 use crate::egress::checks::{self, Settings};
 use crate::egress::desired_state::DesiredState;
+use crate::egress::fence::Leased;
 use crate::egress::forwarder::Forwarder;
 use crate::egress::options::GatewayOptions;
 use crate::egress::plan::Plan;
@@ -98,27 +99,30 @@ impl DataPlane {
     /// Without a lease the Node keeps neither addresses nor SNAT, so that it stays silent even if
     /// the fence is flushed. It hands its connections over to itself.
     fn suspend_without_lease(&mut self, orders: &DesiredState) -> io::Result<()> {
-        if self.is_leased || self.claims.is_suspended {
+        if self.leased == Leased::All || self.leased == self.claims.leased {
             return Ok(());
         }
 
         debug!("the Node has no lease; suspending its egress IPs");
 
         // This does not wait for a transaction.
+        for (address, claim) in &mut self.claims.all {
+            claim.interface.take_if(|_| !self.leased.covers(*address));
+        }
+        let network = Network::read(&self.route)?;
+        let kept = network
+            .agent_addresses()
+            .map(|own| (own.network.addr(), own.link))
+            .filter(|(address, _)| self.leased.covers(*address))
+            .collect();
         self.claims
-            .all
-            .values_mut()
-            .for_each(|claim| claim.interface = None);
-        self.claims.reconcile_addresses(
-            &self.route,
-            &Network::read(&self.route)?,
-            &BTreeSet::new(),
-        )?;
+            .reconcile_addresses(&self.route, &network, &kept)?;
 
         let hosted = self
             .claims
             .list_leased()
             .map(|(address, _)| address)
+            .filter(|address| self.claims.leased.covers(*address) && !self.leased.covers(*address))
             .collect();
         for (address, connections) in self.export_connections(&hosted, orders)? {
             self.claims
@@ -126,7 +130,7 @@ impl DataPlane {
                 .entry(address)
                 .and_modify(|claim| claim.continuity.suspend(connections));
         }
-        self.claims.is_suspended = true;
+        self.claims.leased.clone_from(&self.leased);
         Ok(())
     }
 
@@ -175,14 +179,11 @@ impl DataPlane {
             self.claims.all.clear();
         }
 
-        let kept = if self.is_leased {
-            self.claims.inherited()
-        } else {
-            BTreeSet::new()
-        };
+        let mut kept = self.claims.inherited();
+        kept.retain(|(address, _)| self.leased.covers(*address));
         self.claims
             .reconcile_addresses(&self.route, &self.network, &kept)?;
-        self.claims.is_suspended &= !self.is_leased;
+        self.claims.leased.clone_from(&self.leased);
 
         tables::end_floating_mappings(
             &self.netfilter,
@@ -217,15 +218,20 @@ impl DataPlane {
         let exits = std::mem::take(&mut routing.exits);
         let exits = self
             .claims
-            .claim_assigned(orders, &self.network, exits, self.is_leased);
-        self.claims.send_frames(&self.lan, Instant::now(), |claim| {
-            claim.phase == Claim::PROBING
-        });
+            .claim_assigned(orders, &self.network, exits, &self.leased);
+        self.claims
+            .send_frames(&self.lan, Instant::now(), |_, claim| {
+                claim.phase == Claim::PROBING
+            });
         let taken = self.list_cleared();
 
         let network = self.network.clone();
         let mut plan = Plan::new(&self.node, options, orders, &network, exits);
-        plan.apply_floating(self.ties.reconcile(&self.route, &network, orders)?);
+        let mut floating = self.ties.reconcile(&self.route, &network, orders)?;
+        floating
+            .guards
+            .retain(|_, guard| guard.port.is_none() || tables::can_filter_bridges(&self.netfilter));
+        plan.apply_floating(floating);
         if let Some(forwarder) = &self.forwarder {
             // A Pod's interface comes and goes without an order.
             self.is_settled &= forwarder.has_floating_plan(&plan.floating);
@@ -317,12 +323,13 @@ impl DataPlane {
 
     /// The IPs that this pass begins to host.
     fn list_cleared(&self) -> Vec<IpAddr> {
-        let is_clear =
-            |claim: &Claim| claim.phase == Phase::Clear && (self.is_leased || claim.epoch == 0);
+        let is_clear = |address, claim: &Claim| {
+            claim.phase == Phase::Clear && (self.leased.covers(address) || claim.epoch == 0)
+        };
         self.claims
             .all
             .iter()
-            .filter(|(_, claim)| is_clear(claim))
+            .filter(|(address, claim)| is_clear(**address, claim))
             .map(|(address, _)| *address)
             .collect()
     }
@@ -365,11 +372,14 @@ impl DataPlane {
             self.backlog.record_transaction(Instant::now());
         }
         self.has_rules = true;
+        self.reporter.next.guarded_ips = Some(plan.floating.guards.keys().copied().collect());
         Ok(())
     }
 
     /// Adds the addresses to their interfaces, and announces those that are `taken` in this pass.
     fn install_addresses(&mut self, plan: &Plan, taken: &[IpAddr]) -> io::Result<()> {
+        self.claims.floating = plan.orders.list_local_floating_ips().collect();
+
         let pooled = plan
             .leased_ips()
             .map(|address| (address, plan.exits[&address].link))
@@ -391,8 +401,8 @@ impl DataPlane {
                 .and_modify(Claim::start_announcing);
         }
         self.claims
-            .send_frames(&self.lan, Instant::now(), Claim::is_hosted);
-        self.claims.is_suspended &= !self.is_leased;
+            .send_frames(&self.lan, Instant::now(), |_, claim| claim.is_hosted());
+        self.claims.leased.clone_from(&self.leased);
         self.stop_at_failpoint("announced", taken);
 
         if !hosted.is_empty() {
@@ -451,6 +461,7 @@ impl DataPlane {
         {
             health.warnings.extend(plan.check_bridge_uplinks());
         }
+        health.warnings.extend(plan.floating.describe_unguarded());
         health
             .warnings
             .extend(self.claims.describe_duplicates(Instant::now()));

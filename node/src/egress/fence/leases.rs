@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, Instant};
 
-use super::rules::{Command, SLOTS, Secret, TABLE};
+use super::rules::{ARMED_LONG, Command, SLOTS, Secret, TABLE};
 use crate::netlink::frames::FrameSocket;
 use crate::netlink::nft;
 use crate::netlink::socket::Netlink;
@@ -22,13 +22,16 @@ struct Arming {
     is_for_restart: bool,
 }
 
-/// The sets `armed` and `granted`.
+/// The remaining time of each armed slot.
+pub type Timers = BTreeMap<u32, Duration>;
+
+/// The sets `armed`, `armed-long` and `granted`.
 pub trait Slots: Send {
     /// The clock of the kernel's timers.
     fn now(&self) -> Instant;
     fn send_command(&mut self, secret: &Secret, command: Command, slot: u32) -> io::Result<()>;
-    /// Returns the remaining time of each armed slot, and the granted slots.
-    fn read_slots(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)>;
+    /// Returns the normal and the long timers, and the granted slots.
+    fn read_slots(&self) -> io::Result<([Timers; 2], Vec<u32>)>;
 }
 
 struct Nftables {
@@ -45,14 +48,10 @@ impl Slots for Nftables {
         self.socket.send([0; 6], &command.to_frame(secret, slot))
     }
 
-    fn read_slots(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)> {
-        let armed = nft::look_up_elements(&self.netlink, TABLE, "armed", SLOTS)?;
-        Ok((
-            armed,
-            nft::look_up_elements(&self.netlink, TABLE, "granted", SLOTS)?
-                .into_keys()
-                .collect(),
-        ))
+    fn read_slots(&self) -> io::Result<([Timers; 2], Vec<u32>)> {
+        let read = |set| nft::look_up_elements(&self.netlink, TABLE, set, SLOTS);
+        let timers = [read("armed")?, read(ARMED_LONG)?];
+        Ok((timers, read("granted")?.into_keys().collect()))
     }
 }
 
@@ -65,6 +64,7 @@ pub struct Leases {
     /// The slots that have a grant, and about when the last of them expires.
     granted: Vec<u32>,
     end: Option<Instant>,
+    long_end: Option<Instant>,
 }
 
 impl Leases {
@@ -82,6 +82,7 @@ impl Leases {
             last_key: 0,
             granted: vec![],
             end: None,
+            long_end: None,
         };
         leases.read_timers().map(|_| leases)
     }
@@ -92,11 +93,16 @@ impl Leases {
         self.end
     }
 
+    /// The same for the long lease.
+    pub fn long_end(&self) -> Option<Instant> {
+        self.long_end
+    }
+
     /// Starts the timer of a lease that lets nothing through yet, and returns its key.
     pub fn arm(
         &mut self,
         secret: &Secret,
-        length: Duration,
+        lengths @ [length, _]: [Duration; 2],
         is_for_restart: bool,
     ) -> io::Result<u32> {
         // A burst of reports shares an arming, or it would use up the slots before the first answer
@@ -125,11 +131,16 @@ impl Leases {
 
         // A longer timer, or a grant that is left over, would give a lease for which the leader
         // does not wait.
-        let has_timer = self
+        let has_timers = self
             .read_timers()?
-            .get(&slot)
-            .is_some_and(|left| *left <= length + KERNEL_TICK);
-        if !has_timer || self.granted.contains(&slot) {
+            .iter()
+            .zip(lengths)
+            .all(|(timers, length)| {
+                timers
+                    .get(&slot)
+                    .is_some_and(|left| *left <= length + KERNEL_TICK)
+            });
+        if !has_timers || self.granted.contains(&slot) {
             return Err(io::Error::other("the kernel has not armed the lease"));
         }
 
@@ -182,10 +193,10 @@ impl Leases {
         Ok(self.granted == [slot])
     }
 
-    /// Asks the kernel whether a slot has both a grant and a running timer.
-    pub fn is_valid(&mut self) -> io::Result<bool> {
-        let armed = self.read_timers()?;
-        Ok(self.granted.iter().any(|slot| armed.contains_key(slot)))
+    /// Asks the kernel whether a granted slot has a running normal timer, and a running long one.
+    pub fn read_validity(&mut self) -> io::Result<[bool; 2]> {
+        let timers = self.read_timers()?;
+        Ok(timers.map(|armed| self.granted.iter().any(|slot| armed.contains_key(slot))))
     }
 
     /// Call after the rules were rewritten, which may have removed the timers.
@@ -194,17 +205,19 @@ impl Leases {
         self.read_timers().map(drop)
     }
 
-    /// Returns the remaining time of each armed slot.
-    fn read_timers(&mut self) -> io::Result<BTreeMap<u32, Duration>> {
+    fn read_timers(&mut self) -> io::Result<[Timers; 2]> {
         let now = self.slots.now();
-        let (armed, granted) = self.slots.read_slots()?;
+        let (timers, granted) = self.slots.read_slots()?;
+
+        let [end, long_end] = timers.each_ref().map(|armed| {
+            granted
+                .iter()
+                .filter_map(|slot| now.checked_add(*armed.get(slot)?))
+                .max()
+        });
         self.granted = granted;
-        let end = self
-            .granted
-            .iter()
-            .filter_map(|slot| now.checked_add(*armed.get(slot)?))
-            .max();
         self.end = end.or(self.end.map(|end| end.min(now)));
-        Ok(armed)
+        self.long_end = long_end;
+        Ok(timers)
     }
 }

@@ -14,7 +14,9 @@ mod rules;
 pub mod simulated;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 use std::time::Instant;
 
 #[cfg(test)]
@@ -26,9 +28,28 @@ pub use self::rules::{
 pub use self::writer::{CommittedFence, DesiredFence, Writer};
 
 use self::leases::Leases;
-use self::rules::{Command, LEGACY_LEASE_SET};
+use self::rules::{Command, LEGACY_LEASE_SET, LONG, long_lease_rule};
 use crate::netlink::nft::{KernelTable, Value};
 use crate::netlink::socket::Netlink;
+
+/// The allowed IPs that have a valid lease.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Leased {
+    All,
+    /// The normal lease has expired, and these are under the long one.
+    Only(BTreeSet<IpAddr>),
+}
+
+impl Leased {
+    pub const NONE: Leased = Leased::Only(BTreeSet::new());
+
+    pub fn covers(&self, address: IpAddr) -> bool {
+        match self {
+            Leased::All => true,
+            Leased::Only(addresses) => addresses.contains(&address),
+        }
+    }
+}
 
 pub struct Fence {
     leases: Leases,
@@ -38,6 +59,8 @@ pub struct Fence {
     written: Option<CommittedFence>,
     /// The IPs that are in the kernel's set `carried`, or that a pending transaction may add.
     open: Epochs,
+    /// The same for the set `long`.
+    long: BTreeSet<IpAddr>,
 }
 
 impl Fence {
@@ -53,17 +76,29 @@ impl Fence {
             .set_elements("carried")
             .map(|(address, it)| (address, epoch(it).unwrap_or(0)))
             .collect();
+
+        // An older agent leaves the set behind, and grants slots without starting their long timers.
+        let is_in_effect = present.has_rule("slots", &long_lease_rule());
+        let long = present.set_elements(LONG).filter(|_| is_in_effect);
+
         Ok(Fence::inherit(
             Leases::open()?,
             open,
+            long.map(|(address, _)| address).collect(),
             present.has_set(LEGACY_LEASE_SET),
         ))
     }
 
-    fn inherit(leases: Leases, open: Epochs, keeps_inherited: bool) -> Fence {
+    fn inherit(
+        leases: Leases,
+        open: Epochs,
+        long: BTreeSet<IpAddr>,
+        keeps_inherited: bool,
+    ) -> Fence {
         let wanted = DesiredFence {
             serial: 0,
             carried: open.clone(),
+            long: long.clone(),
             lengths: None,
             keeps_inherited,
         };
@@ -73,6 +108,7 @@ impl Fence {
             requested: 0,
             written: None,
             open,
+            long,
         }
     }
 
@@ -101,9 +137,38 @@ impl Fence {
         self.leases.end().filter(|_| !self.is_inherited())
     }
 
-    /// Whether the kernel has a valid lease now.
-    pub fn is_leased(&mut self) -> bool {
-        !self.is_inherited() && self.leases.is_valid().unwrap_or(false)
+    /// The IPs that may pass under the long lease.
+    pub fn long_ips(&self) -> &BTreeSet<IpAddr> {
+        &self.long
+    }
+
+    pub fn long_lease_end(&self) -> Option<Instant> {
+        self.leases
+            .long_end()
+            .filter(|_| !self.is_inherited() && !self.long.is_empty())
+    }
+
+    /// Asks the kernel which IPs have a valid lease now.
+    pub fn read_leased(&mut self) -> Leased {
+        match self.leases.read_validity() {
+            _ if self.is_inherited() => Leased::NONE,
+            Ok([true, _]) => Leased::All,
+            Ok([_, true]) => Leased::Only(self.long.clone()),
+            _ => Leased::NONE,
+        }
+    }
+
+    pub fn set_long_ips(&mut self, long: BTreeSet<IpAddr>) {
+        if self.wanted.long != long {
+            self.long.extend(&long);
+            self.wanted.long = long;
+            self.mark_dirty();
+        }
+    }
+
+    /// Whether the kernel may still have an IP under the long lease that was removed from it.
+    pub fn has_stale_long_ips(&self) -> bool {
+        self.long.len() != self.wanted.long.len()
     }
 
     pub fn lease_durations(&self) -> Option<LeaseDurations> {
@@ -137,6 +202,7 @@ impl Fence {
         // wanted.
         if self.is_committed() {
             self.open.clone_from(&self.wanted.carried);
+            self.long.clone_from(&self.wanted.long);
         }
 
         if is_new {
@@ -172,12 +238,9 @@ impl Fence {
             return Ok(None);
         };
 
-        let length = if is_for_restart {
-            lengths.restart
-        } else {
-            lengths.regular
-        };
-        self.leases.arm(secret, length, is_for_restart).map(Some)
+        self.leases
+            .arm(secret, lengths.timers(is_for_restart), is_for_restart)
+            .map(Some)
     }
 
     /// Activates an armed lease, and revokes all others. Returns whether the kernel has done so.

@@ -2,16 +2,18 @@
 //!
 //! A lease occupies one of a few *slots*. The slot's element in `armed` is its timer, and its
 //! element in `granted` makes it valid. Rules on the loopback link update both on a command frame,
-//! so a renewal needs no transaction.
+//! so a renewal needs no transaction. Its element in `armed-long` is a second timer, which counts
+//! only for the floating IPs in `long`.
 //!
 //! The names `carried` and `lease`, and the epochs in comments, are shared with the release that
 //! renewed by transactions. Its agent revokes our leases by replacing the rules of `lease`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Range;
 use std::time::Duration;
 
+use holdfast_api::gateway::LONG_LEASE;
 use netlink_packet_netfilter::NetfilterProtoFamily;
 use netlink_packet_netfilter::nftables::MetaKey;
 
@@ -26,6 +28,9 @@ pub const TABLE: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast-fence
 pub const SLOTS: Range<u32> = 0..7;
 /// The set of leases of the release that renewed by transactions.
 pub const LEGACY_LEASE_SET: &str = "leases";
+/// The set of the IPs under the long lease, and the set of its timers.
+pub const LONG: &str = "long";
+pub const ARMED_LONG: &str = "armed-long";
 
 /// The fields of an IPv6 packet without extension headers, and of ARP, by their offset and length.
 const NEXT_HEADER: Field = Field::Network(6, 1);
@@ -47,6 +52,19 @@ pub type Secret = [u8; 16];
 pub struct LeaseDurations {
     pub regular: Duration,
     pub restart: Duration,
+    /// The second timer of the restart lease.
+    pub long_restart: Duration,
+}
+
+impl LeaseDurations {
+    /// The two timers that an arming starts.
+    pub fn timers(self, is_for_restart: bool) -> [Duration; 2] {
+        if is_for_restart {
+            [self.restart, self.long_restart]
+        } else {
+            [self.regular, LONG_LEASE]
+        }
+    }
 }
 
 /// The operation of a command frame on its slot.
@@ -84,7 +102,8 @@ pub fn is_in_grant_table(name: &str) -> bool {
         "carried4", "carried6", "armed", "granted", "lease", "slots", "loopback", "commands",
         "grant",
     ];
-    name == LEGACY_LEASE_SET || names.contains(&name)
+    let of_long_lease = ["long4", "long6", ARMED_LONG, "if-long", "long-slots"];
+    name == LEGACY_LEASE_SET || names.contains(&name) || of_long_lease.contains(&name)
 }
 
 /// The set and the chain that [`build_check_table`] refers to. They are empty, and so let nothing
@@ -101,6 +120,11 @@ pub fn lease_rule() -> Rule {
     Rule::any().jump("slots")
 }
 
+/// The last rule of the chain `slots`. An agent of 0.5.0 ends the long lease by removing it.
+pub fn long_lease_rule() -> Rule {
+    Rule::any().jump("if-long")
+}
+
 /// The only rule on the loopback link.
 pub fn command_rule(secret: &Secret) -> Rule {
     let ours = Rule::any().equals(Field::Meta(MetaKey::EtherTypeProtocol), ETHER_TYPE);
@@ -108,7 +132,12 @@ pub fn command_rule(secret: &Secret) -> Rule {
 }
 
 /// The session's part of the fence: the allowed IPs and the lease slots, without the chain `lease`.
-pub fn build_grant_table(carried: &Epochs, lengths: LeaseDurations, secret: &Secret) -> Table {
+pub fn build_grant_table(
+    carried: &Epochs,
+    long: &BTreeSet<IpAddr>,
+    lengths: LeaseDurations,
+    secret: &Secret,
+) -> Table {
     let mut table = Table::new(TABLE);
     // From the epochs, a successor learns which placements it has inherited.
     let carried = carried
@@ -117,33 +146,30 @@ pub fn build_grant_table(carried: &Epochs, lengths: LeaseDurations, secret: &Sec
     table.add_map("carried", SetKind::Plain, carried);
     table.add_number_set("armed");
     table.add_number_set("granted");
-    let runs = |rule: Rule, slot| {
-        rule.in_set(Constant(slot), "granted")
-            .in_set(Constant(slot), "armed")
-    };
-    // A grant on another CPU can move the lease to a slot that a packet has already passed, so it
-    // looks twice.
     table.add_chain(
         "slots",
         None,
-        SLOTS
-            .chain(SLOTS)
-            .map(|slot| runs(Rule::any(), slot).accept()),
+        accept_if_running("armed").chain([long_lease_rule()]),
     );
+    add_long_lease(&mut table, long);
 
     let mut commands = Vec::new();
     for slot in SLOTS {
-        for (command, length) in [
-            (Command::Arm, lengths.regular),
-            (Command::ArmForRestart, lengths.restart),
+        for (command, [length, long_length]) in [
+            (Command::Arm, lengths.timers(false)),
+            (Command::ArmForRestart, lengths.timers(true)),
         ] {
             let withdrawn = command
                 .match_rule()
                 .equals(SLOT, slot.to_be_bytes())
                 .delete_from_set(Constant(slot), "granted");
-            commands.push(withdrawn.add_to_set(Constant(slot), "armed", Some(length)));
+            commands.push(
+                withdrawn
+                    .add_to_set(Constant(slot), "armed", Some(length))
+                    .add_to_set(Constant(slot), ARMED_LONG, Some(long_length)),
+            );
         }
-        commands.push(runs(Command::Extend.match_rule(), slot).goto("grant"));
+        commands.push(match_running(Command::Extend.match_rule(), slot, "armed").goto("grant"));
     }
     commands.extend([
         Command::Grant.match_rule().goto("grant"),
@@ -173,6 +199,48 @@ pub fn build_grant_table(carried: &Epochs, lengths: LeaseDurations, secret: &Sec
     table
 }
 
+fn match_running(rule: Rule, slot: u32, timers: &str) -> Rule {
+    rule.in_set(Constant(slot), "granted")
+        .in_set(Constant(slot), timers)
+}
+
+/// A grant on another CPU can move the lease to a slot that a packet has already passed, so these
+/// rules look twice.
+fn accept_if_running(timers: &str) -> impl Iterator<Item = Rule> {
+    SLOTS
+        .chain(SLOTS)
+        .map(|slot| match_running(Rule::any(), slot, timers).accept())
+}
+
+fn add_long_lease(table: &mut Table, long: &BTreeSet<IpAddr>) {
+    table.add_set(LONG, long.iter().copied());
+    table.add_number_set(ARMED_LONG);
+    table.add_chain("long-slots", None, accept_if_running(ARMED_LONG));
+
+    // A neighbour advertisement may claim two IPs, and both need the lease.
+    let others = match_claims().map(|(rule, field)| {
+        rule.in_set(field, "carried")
+            .not_in_set(field, LONG)
+            .return_to_caller()
+    });
+    let covered = match_claims().map(|(rule, field)| rule.in_set(field, LONG).goto("long-slots"));
+    table.add_chain("if-long", None, others.into_iter().chain(covered));
+}
+
+/// A frame claims an IP as its source, as the sender in ARP, or as the target of a neighbour
+/// advertisement.
+fn match_claims() -> [(Rule, Field); 4] {
+    let advertisement = Rule::ip(Family::V6)
+        .equals(NEXT_HEADER, [ICMPV6])
+        .equals(ICMPV6_TYPE, [NEIGHBOUR_ADVERTISEMENT]);
+    [
+        (Rule::ip(Family::V4), Field::Source),
+        (Rule::ip(Family::V6), Field::Source),
+        (Rule::arp(), ARP_SENDER_IP),
+        (advertisement, ADVERTISED_TARGET),
+    ]
+}
+
 /// For each of these links, a match of the packets that will pass its hook. Some kernels attach a
 /// hook to the link and others to its name, so a link that was recreated or renamed must not match.
 pub fn match_hooked_links(links: &BTreeMap<u32, &str>) -> impl Iterator<Item = Rule> {
@@ -189,18 +257,7 @@ pub fn build_check_table(
     uplinks: &BTreeMap<u32, &str>,
     ports: &BTreeMap<u32, &str>,
 ) -> Table {
-    // A frame claims an IP as its source, as the sender in ARP, or as the target of a neighbour
-    // advertisement.
-    let advertisement = Rule::ip(Family::V6)
-        .equals(NEXT_HEADER, [ICMPV6])
-        .equals(ICMPV6_TYPE, [NEIGHBOUR_ADVERTISEMENT]);
-    let claims = [
-        (Rule::ip(Family::V4), Field::Source),
-        (Rule::ip(Family::V6), Field::Source),
-        (Rule::arp(), ARP_SENDER_IP),
-        (advertisement, ADVERTISED_TARGET),
-    ];
-    let fenced_claims = claims
+    let fenced_claims = match_claims()
         .into_iter()
         .map(|(rule, field)| (rule.in_set(field, "fenced"), field));
     let foreign = fenced_claims

@@ -1,6 +1,6 @@
 //! An in-memory model of the fence's nftables table, for simulated agents.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::Fence;
-use super::leases::{Leases, Slots};
+use super::leases::{Leases, Slots, Timers};
 use super::rules::{Command, Epochs, LeaseDurations, Secret};
 use super::writer::{CommittedFence, DesiredFence};
 
@@ -23,8 +23,9 @@ struct Table {
     time: Option<Instant>,
     rules: Option<(LeaseDurations, Secret)>,
     carried: Epochs,
-    /// When each slot's timer expires.
-    armed: BTreeMap<u32, Instant>,
+    long: BTreeSet<IpAddr>,
+    /// When each slot's normal and long timer expire.
+    armed: BTreeMap<u32, [Instant; 2]>,
     granted: Option<u32>,
     /// How much later than intended a timer expires.
     lag: Duration,
@@ -51,12 +52,31 @@ impl Kernel {
     pub fn lease_left(&self) -> Option<Duration> {
         let now = self.now();
         let table = self.0.lock();
-        (*table.armed.get(&table.granted?)? + table.lag).checked_duration_since(now)
+        let [end, _] = *table.armed.get(&table.granted?)?;
+        (end + table.lag).checked_duration_since(now)
+    }
+
+    /// The IPs that pass under a valid long lease.
+    pub fn long_leased_ips(&self) -> Vec<IpAddr> {
+        let now = self.now();
+        let table = self.0.lock();
+        let timers = table.granted.and_then(|slot| table.armed.get(&slot));
+        let is_valid = timers.is_some_and(|[_, end]| now <= *end + table.lag);
+
+        let long = table.long.iter().copied();
+        long.filter(|ip| is_valid && table.carried.contains_key(ip))
+            .collect()
     }
 
     pub(in crate::egress) fn open_fence(&self) -> io::Result<Fence> {
         let leases = Leases::from_slots(Box::new(self.clone()))?;
-        Ok(Fence::inherit(leases, self.0.lock().carried.clone(), false))
+        let table = self.0.lock();
+        Ok(Fence::inherit(
+            leases,
+            table.carried.clone(),
+            table.long.clone(),
+            false,
+        ))
     }
 
     pub(in crate::egress) fn commit(
@@ -64,6 +84,7 @@ impl Kernel {
         DesiredFence {
             serial,
             carried,
+            long,
             lengths,
             ..
         }: DesiredFence,
@@ -74,6 +95,7 @@ impl Kernel {
         secret[0] = secret[0].wrapping_add((previous != lengths).into());
         table.rules = Some((lengths, secret));
         table.carried = carried;
+        table.long = long;
         Some(CommittedFence {
             serial,
             lengths,
@@ -94,9 +116,9 @@ impl Slots for Kernel {
         let Some((lengths, _)) = table.rules.filter(|(_, known)| known == secret) else {
             return Ok(());
         };
-        let length = match command {
-            Command::Arm => lengths.regular,
-            Command::ArmForRestart => lengths.restart,
+        let timers = match command {
+            Command::Arm => lengths.timers(false),
+            Command::ArmForRestart => lengths.timers(true),
             Command::Extend if !is_leased => return Ok(()),
             Command::Grant | Command::Extend => {
                 table.granted = Some(slot);
@@ -104,17 +126,19 @@ impl Slots for Kernel {
             }
         };
         table.granted.take_if(|granted| *granted == slot);
-        table.armed.insert(slot, now + length);
+        table.armed.insert(slot, timers.map(|length| now + length));
         Ok(())
     }
 
-    fn read_slots(&self) -> io::Result<(BTreeMap<u32, Duration>, Vec<u32>)> {
+    fn read_slots(&self) -> io::Result<([Timers; 2], Vec<u32>)> {
         let now = self.now();
         let table = self.0.lock();
-        let armed = table
-            .armed
-            .iter()
-            .filter_map(|(slot, end)| Some((*slot, end.checked_duration_since(now)?)));
-        Ok((armed.collect(), table.granted.into_iter().collect()))
+        let timers = [0, 1].map(|timer: usize| {
+            let armed = table.armed.iter();
+            armed
+                .filter_map(|(slot, ends)| Some((*slot, ends[timer].checked_duration_since(now)?)))
+                .collect()
+        });
+        Ok((timers, table.granted.into_iter().collect()))
     }
 }

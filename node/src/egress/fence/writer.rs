@@ -1,7 +1,9 @@
 //! Commits the fence's transactions on a separate thread, because another program may hold the
 //! nftables commit mutex for longer than a lease.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
@@ -17,6 +19,8 @@ pub struct DesiredFence {
     /// Counts the changes of the other fields.
     pub serial: u64,
     pub carried: Epochs,
+    /// Those that also pass under the long lease.
+    pub long: BTreeSet<IpAddr>,
     /// Nothing is written until the durations are known.
     pub lengths: Option<LeaseDurations>,
     /// Whether the lease of an older agent, which renewed by transactions, is still needed.
@@ -104,7 +108,7 @@ impl Writer {
         let secret = secret.filter(|it| present.has_rule("loopback", &rules::command_rule(it)));
         let secret = secret.unwrap_or_else(rand::random);
 
-        let mut table = rules::build_grant_table(&wanted.carried, lengths, &secret);
+        let mut table = rules::build_grant_table(&wanted.carried, &wanted.long, lengths, &secret);
         let lease_rule = rules::lease_rule();
         let had_rule = present.has_rule("lease", &lease_rule);
 

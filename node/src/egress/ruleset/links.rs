@@ -74,10 +74,22 @@ impl Plan<'_> {
         table
     }
 
+    /// `None` if no bridge needs rules.
+    pub fn build_bridge_table(&self, deselected: &SelectedTraffic) -> Option<Table> {
+        let guards_only = || self.list_tied_ports().next().map(|_| Table::new(BRIDGE));
+        let mut table = self
+            .build_lan_bridge_table(deselected)
+            .or_else(guards_only)?;
+        self.add_port_guards(&mut table);
+
+        table.remove_unmatchable_rules();
+        Some(table)
+    }
+
     /// Hands the packets of selected Pods to the Node's routing, where the Node only bridges them
     /// to its LAN. The `deselected` traffic is still handed over, so that its connections can be
     /// reset.
-    pub fn build_bridge_table(&self, deselected: &SelectedTraffic) -> Option<Table> {
+    fn build_lan_bridge_table(&self, deselected: &SelectedTraffic) -> Option<Table> {
         let network = self.network;
         self.bridges().next()?;
         let mut table = Table::new(BRIDGE);
@@ -142,8 +154,6 @@ impl Plan<'_> {
         table.add_chain("unknown", None, [Rule::any().counter().discard()]);
         table.add_chain("steer", Some(Hook::Filter(PreRouting, -300)), rules);
         self.restrict_bridge_ports(&mut table);
-
-        table.remove_unmatchable_rules();
         Some(table)
     }
 

@@ -6,6 +6,7 @@
 //! | `marks` | borrow a packet's mark for the routing decision |
 //! | `unknown` | hold, drop or count the packets of unknown Pods |
 //! | `measure` | count new connections along their path |
+//! | `ties` | keep a floating IP from the next Pod with its Pod's address |
 //! | `steer` | choose the route of a packet |
 //! | `ports` | choose source ports |
 //! | `snat` | apply SNAT, and check the result |
@@ -22,6 +23,7 @@ mod measure;
 mod ports;
 mod snat;
 mod steer;
+mod ties;
 mod unknown;
 
 use std::collections::BTreeMap;
@@ -148,6 +150,7 @@ impl Plan<'_> {
         self.add_snat_chains(&mut table);
         self.add_guard_chains(&mut table);
         self.add_floating_chains(&mut table);
+        self.add_link_guards(&mut table);
 
         table.remove_unmatchable_rules();
         table

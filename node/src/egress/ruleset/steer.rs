@@ -6,6 +6,7 @@ use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
 use super::floating;
 use super::measure::COUNT_ATTEMPT;
+use super::ties;
 use super::{
     ASSURED, CONFIRMED, DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED,
     accept_unselected_pods, exit_chain_name, for_both_families,
@@ -61,6 +62,7 @@ impl Plan<'_> {
 
         let mut rules: Vec<_> = self.neutralise_mark_rules().collect();
         rules.push(Rule::any().iifname(tunnel::NAME).goto("from-tunnel"));
+        rules.extend(ties::check_senders());
         // Not before the tunnel's packets, whose sender may know that the Pod's IP is selected on
         // another Node by now.
         rules.extend(accept_unselected_pods());

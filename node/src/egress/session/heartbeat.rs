@@ -7,6 +7,7 @@ use holdfast_api::v1;
 
 use super::{COMMIT_FAILURES_MAX, Output, Session};
 use crate::egress::desired_state::key_by_address;
+use crate::egress::fence::Leased;
 
 /// The most digests of routes in a heartbeat, which must stay below 4 MiB.
 const DIGESTS_MAX: usize = 16_000;
@@ -33,7 +34,8 @@ impl Session {
                 self.outputs.push(Output::Commit(None));
             }
         }
-        self.outputs.push(Output::Heartbeat(Box::new(report)));
+        self.outputs
+            .push(Output::Heartbeat(Box::new(report), self.build_extension()));
     }
 
     /// Returns the key of the regular lease.
@@ -69,14 +71,16 @@ impl Session {
             });
         }
 
-        let has_earlier_lease = !stream.has_granted && self.fence.is_leased();
+        let leased_earlier = if stream.has_granted {
+            Leased::NONE
+        } else {
+            self.fence.read_leased()
+        };
         for hosted in &mut report.carried {
-            let is_allowed = hosted
-                .address
-                .parse()
-                .is_ok_and(|address| self.fence.allowed_ips().contains_key(&address));
-            hosted.is_leased = is_allowed && has_earlier_lease;
-            hosted.is_released = !is_allowed && self.fence.is_committed();
+            let address = hosted.address.parse().ok();
+            let allowed = address.filter(|address| self.fence.allowed_ips().contains_key(address));
+            hosted.is_leased = allowed.is_some_and(|address| leased_earlier.covers(address));
+            hosted.is_released = allowed.is_none() && self.fence.is_committed();
         }
 
         let last = self

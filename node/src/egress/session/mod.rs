@@ -8,16 +8,20 @@
 //! | file | does |
 //! |---|---|
 //! | `heartbeat` | arms a lease, and reports to the leader |
+//! | `long_lease` | chooses the floating IPs that outlast the agent |
 //! | `orders` | takes the leader's orders, and grants leases |
 //! | `outbox` | keeps the connections of released IPs |
 //! | `vouching` | renews the lease without a leader, and answers other agents |
 
 mod heartbeat;
+mod long_lease;
 mod orders;
 mod outbox;
 mod vouching;
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_api::pace::Pace;
@@ -29,8 +33,8 @@ use rand::rngs::StdRng;
 use self::outbox::{Discarded, Outbox};
 use super::data_plane::Event;
 use super::failpoints::Failpoints;
-use super::fence::{CommittedFence, DesiredFence, Fence, LeaseDurations};
-use super::options::GatewayOptions;
+use super::fence::{CommittedFence, DesiredFence, Fence, Leased};
+use super::options::{FloatingOptions, GatewayOptions};
 use super::probes::Probes;
 use super::status::{DataPlaneStatus, OrderId};
 use super::witness::Witness;
@@ -50,7 +54,7 @@ pub enum Input {
     /// A leader has accepted a stream, which replaces the current one. The routes are those of
     /// selected Pods.
     Welcome(v1::Welcome, Vec<v1::PodRoute>),
-    Order(Box<v1::NodeOrder>),
+    Order(Box<v1::NodeOrder>, v1::OrderExtension),
     StreamEnded,
     Peer(PeerMessage),
     Committed(io::Result<CommittedFence>),
@@ -64,7 +68,7 @@ pub enum Input {
 }
 
 pub enum Output {
-    Heartbeat(Box<v1::NodeReport>),
+    Heartbeat(Box<v1::NodeReport>, v1::ReportExtension),
     /// The engine has left the stream, because the leader does not respond.
     StreamTimedOut,
     Peer(String, PeerMessage),
@@ -100,6 +104,7 @@ struct Stream {
 
 pub struct Session {
     options: GatewayOptions,
+    floating: FloatingOptions,
     fence: Fence,
     witness: Witness,
     probes: Probes,
@@ -128,7 +133,10 @@ pub struct Session {
     restart_lease: Option<u32>,
     has_shutdown_ack: bool,
     /// The lease state last sent to the data plane.
-    is_leased: bool,
+    leased: Leased,
+    /// The IPs that the previous agent had under the long lease, and those that a leader permits.
+    inherited_long_ips: BTreeSet<IpAddr>,
+    permitted_long_ips: BTreeSet<IpAddr>,
     /// The number of consecutive failed transactions, and the last error.
     commit_failures: Option<(u32, String)>,
 }
@@ -137,21 +145,18 @@ impl Session {
     /// `seed` must be secret.
     pub fn new(
         options: GatewayOptions,
-        mut fence: Fence,
+        floating: FloatingOptions,
+        fence: Fence,
         witness: Witness,
         failpoints: Failpoints,
         seed: [u8; 32],
         now: Instant,
     ) -> Session {
-        // This lets the agent renew the previous agent's lease during an outage.
-        if let Some(regular) = witness.max_lease() {
-            fence.set_lease_durations(LeaseDurations {
-                regular,
-                restart: options.restart_lease,
-            });
-        }
-        Session {
+        let mut session = Session {
             options,
+            floating,
+            inherited_long_ips: fence.long_ips().clone(),
+            permitted_long_ips: fence.long_ips().clone(),
             fence,
             witness,
             probes: Probes::default(),
@@ -172,15 +177,22 @@ impl Session {
             stopping: None,
             restart_lease: None,
             has_shutdown_ack: false,
-            is_leased: true,
+            leased: Leased::All,
             commit_failures: None,
+        };
+
+        // This lets the agent renew the previous agent's lease during an outage.
+        if let Some(regular) = session.witness.max_lease() {
+            let durations = session.choose_durations(regular, Duration::MAX);
+            session.fence.set_lease_durations(durations);
         }
+        session
     }
 
     pub fn handle_input(&mut self, input: Input, now: Instant) -> Vec<Output> {
         match input {
             Input::Welcome(welcome, routes) => self.begin_stream(welcome, routes, now),
-            Input::Order(order) => self.handle_order(*order, now),
+            Input::Order(order, extension) => self.handle_order(*order, &extension, now),
             Input::StreamEnded => self.stream = None,
             Input::Peer(message) => self.handle_peer_message(&message, now),
             Input::Committed(result) => self.handle_commit(result),
@@ -198,6 +210,7 @@ impl Session {
             Input::Timer => {}
             Input::Probe => self.probe_peers(),
         }
+        self.update_long_ips();
         self.grant_lease();
         self.outputs.extend(
             self.fence
@@ -236,7 +249,7 @@ impl Session {
         let lapse = self
             .fence
             .lease_end()
-            .filter(|_| self.is_leased && !self.is_idle());
+            .filter(|_| self.leased == Leased::All && !self.is_idle());
         lapse.map_or(self.next_tick, |lapse| lapse.min(self.next_tick))
     }
 
@@ -258,10 +271,8 @@ impl Session {
         let restart = welcome
             .restart_lease_ms
             .map_or(Duration::MAX, Duration::from_millis);
-        self.fence.set_lease_durations(LeaseDurations {
-            regular: lease,
-            restart: restart.min(self.options.restart_lease),
-        });
+        self.fence
+            .set_lease_durations(self.choose_durations(lease, restart));
         self.outputs
             .push(Output::DataPlane(Event::LeaseLength(lease)));
         self.outbox.begin_stream(&welcome);

@@ -12,10 +12,15 @@ use tracing::warn;
 use super::{COMMIT_FAILURES_MAX, Output, Session};
 use crate::egress::data_plane::Event;
 use crate::egress::desired_state::key_by_address;
-use crate::egress::fence::{CommittedFence, Epochs};
+use crate::egress::fence::{CommittedFence, Epochs, Leased};
 
 impl Session {
-    pub(super) fn handle_order(&mut self, mut order: v1::NodeOrder, now: Instant) {
+    pub(super) fn handle_order(
+        &mut self,
+        mut order: v1::NodeOrder,
+        extension: &v1::OrderExtension,
+        now: Instant,
+    ) {
         let Some(stream) = &mut self.stream else {
             return;
         };
@@ -39,6 +44,8 @@ impl Session {
                 .map(|(at, assignment)| (at, assignment.epoch))
                 .collect();
             self.fence.set_allowed_ips(carried);
+            let permitted = extension.long_lease_ips.iter();
+            self.permitted_long_ips = permitted.filter_map(|ip| ip.parse().ok()).collect();
             self.outbox.set_awaited(&all.awaited_hand_overs);
         }
         if let Some(Err(error)) = order
@@ -108,7 +115,11 @@ impl Session {
         let Some(stream) = &mut self.stream else {
             return;
         };
-        if let Some((regular, is_shutdown_ack)) = stream.grant.take_if(|_| self.fence.may_grant()) {
+
+        // This leader may not wait for a long lease that only an earlier stream has permitted.
+        let may_grant =
+            self.fence.may_grant() && (stream.has_granted || !self.fence.has_stale_long_ips());
+        if let Some((regular, is_shutdown_ack)) = stream.grant.take_if(|_| may_grant) {
             // The ledger has the restart lease only if the Node keeps its addresses.
             let last = self
                 .restart_lease
@@ -137,12 +148,22 @@ impl Session {
         let is_leased = self.is_idle()
             || self.fence.is_inherited()
             || self.fence.lease_end().is_some_and(|end| now < end);
-        if replace(&mut self.is_leased, is_leased) != is_leased {
-            self.outputs.extend(
-                (!is_leased && !self.fence.allowed_ips().is_empty()).then_some(Output::Lapsed),
-            );
-            self.outputs
-                .push(Output::DataPlane(Event::Leased(is_leased)));
+        let leased = if is_leased {
+            Leased::All
+        } else if self.fence.long_lease_end().is_some_and(|end| now < end) {
+            Leased::Only(self.fence.long_ips().clone())
+        } else {
+            Leased::NONE
+        };
+        if leased == self.leased {
+            return;
         }
+
+        let mut allowed = self.fence.allowed_ips().keys();
+        if allowed.any(|address| self.leased.covers(*address) && !leased.covers(*address)) {
+            self.outputs.push(Output::Lapsed);
+        }
+        self.leased = leased.clone();
+        self.outputs.push(Output::DataPlane(Event::Leased(leased)));
     }
 }

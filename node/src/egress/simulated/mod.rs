@@ -37,7 +37,7 @@ use super::advertiser::Permits;
 use super::data_plane::Event;
 use super::failpoints::Failpoints;
 pub use super::fence::simulated::Kernel;
-use super::options::GatewayOptions;
+use super::options::{FloatingOptions, GatewayOptions};
 use super::peers::{Deliver, Peers};
 use super::runtime::Runtime;
 use super::session::Session;
@@ -122,6 +122,7 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
     let mut plane = Plane::new(agent.node, &fence, Conntrack::default(), observed.clone());
     let session = Session::new(
         default_options(),
+        FloatingOptions::default(),
         fence,
         witness,
         failpoints.clone(),
@@ -180,18 +181,20 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
     }
 }
 
-/// Records the size of an order, and removes its map of floating IPs, of which thousands of copies
-/// would not fit into memory.
+/// Records the size of an order, and removes the floating IPs of other Nodes, of which thousands of
+/// copies would not fit into memory.
 fn measure_order(mut event: Event, observed: &RefCell<Observed>) -> Event {
     if let Event::Order(_, order) = &mut event {
         let mut observed = observed.borrow_mut();
         observed.assignment_bytes += order.assignments.as_ref().map_or(0, Message::encoded_len);
 
-        if let Some(update) = order.floating.take() {
+        if let Some(update) = &mut order.floating {
             observed.floating_digest = update.digest;
             observed.mapped = Some(SystemTime::now());
             observed.floating_items += update.list_mappings().count();
             observed.floating_bytes += update.encoded_len();
+            update.ipv4_mappings.clear();
+            update.ipv6_mappings.clear();
         }
     }
     event

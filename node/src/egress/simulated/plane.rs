@@ -13,7 +13,7 @@ use super::conntrack::Conntrack;
 use crate::egress::continuity::{Continuity, ReleasedBlocks};
 use crate::egress::data_plane::Event;
 use crate::egress::desired_state::DesiredState;
-use crate::egress::fence::Fence;
+use crate::egress::fence::{Fence, Leased};
 use crate::egress::state::State;
 use crate::egress::status::{DataPlaneStatus, NEIGHBOURS, OrderId};
 
@@ -95,7 +95,7 @@ pub struct Plane {
     received: OrderId,
     claims: BTreeMap<IpAddr, Claim>,
     released: ReleasedBlocks,
-    is_leased: bool,
+    leased: Leased,
     conntrack: Conntrack,
     /// The hand-overs for the next status.
     hand_overs: Vec<v1::HandOver>,
@@ -129,7 +129,7 @@ impl Plane {
             conntrack,
             hand_overs: Vec::new(),
             released: ReleasedBlocks::default(),
-            is_leased: true,
+            leased: Leased::All,
             next: DataPlaneStatus::default(),
             sent: DataPlaneStatus::default(),
             observed,
@@ -139,15 +139,15 @@ impl Plane {
     /// The next time at which [`Plane::poll_status`] may change without an event.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.claims
-            .values()
-            .filter_map(|claim| claim.probed_until)
+            .iter()
+            .filter(|(address, _)| self.leased.covers(**address))
+            .filter_map(|(_, claim)| claim.probed_until)
             .min()
-            .filter(|_| self.is_leased)
     }
 
     pub fn handle_event(&mut self, event: Event, now: Instant) {
-        if let Event::Leased(is_leased) = event {
-            self.is_leased = is_leased;
+        if let Event::Leased(leased) = event {
+            self.leased = leased;
         } else if let Event::Order(id, order) = event {
             self.apply_order(id, *order, now);
         }
@@ -199,6 +199,9 @@ impl Plane {
         let others = egress_nodes.iter().filter(|node| **node != self.node);
         self.next.peers = others.chain(&self.neighbours).cloned().collect();
         self.next.applied = id;
+        let floating = self.orders.list_local_floating_ips();
+        let mapped = floating.filter(|address| self.orders.floating[address].pod_ip.is_some());
+        self.next.guarded_ips = Some(mapped.collect());
         self.next.report.health = Some(v1::NodeHealth::default());
         if has_new_routes {
             observed.state.readings().routes = self.selected_routes();
@@ -345,8 +348,10 @@ impl Plane {
 
     /// Hosts the IPs whose probes have ended, and returns the status if it has changed.
     pub fn poll_status(&mut self, now: Instant) -> Option<DataPlaneStatus> {
-        for claim in self.claims.values_mut().filter(|_| self.is_leased) {
-            claim.probed_until.take_if(|until| *until <= now);
+        for (address, claim) in &mut self.claims {
+            claim
+                .probed_until
+                .take_if(|until| *until <= now && self.leased.covers(*address));
         }
         if self.orders.has_routes {
             self.program_snat();
@@ -358,7 +363,7 @@ impl Plane {
             .map(|(address, claim)| v1::CarriedAddress {
                 address: address.to_string(),
                 epoch: claim.epoch,
-                realised: claim.probed_until.is_none() && self.is_leased,
+                realised: claim.probed_until.is_none() && self.leased.covers(*address),
                 kept_shared_block: claim.continuity.kept_block(),
                 ..Default::default()
             });

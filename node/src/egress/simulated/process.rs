@@ -15,7 +15,7 @@ use crate::egress::data_plane::Event;
 use crate::egress::failpoints::Failpoints;
 use crate::egress::fence::DesiredFence;
 use crate::egress::fence::simulated::Kernel;
-use crate::egress::options::GatewayOptions;
+use crate::egress::options::{FloatingOptions, GatewayOptions};
 use crate::egress::session::{Input, Output, Session};
 use crate::egress::witness::Witness;
 
@@ -34,7 +34,7 @@ pub struct Boot {
 /// An event from outside the process.
 pub enum Stimulus {
     Welcome(v1::Welcome),
-    Order(Box<v1::NodeOrder>),
+    Order(Box<v1::NodeOrder>, v1::OrderExtension),
     StreamEnded,
     Peer(PeerMessage),
     Terminate,
@@ -46,7 +46,7 @@ pub enum Stimulus {
 
 /// An output of the process.
 pub enum Effect {
-    Heartbeat(Box<v1::NodeReport>),
+    Heartbeat(Box<v1::NodeReport>, v1::ReportExtension),
     CloseStream,
     Peer(String, PeerMessage),
     Exit,
@@ -66,6 +66,7 @@ impl Process {
     pub fn start(
         node: &str,
         options: GatewayOptions,
+        floating: FloatingOptions,
         boot: &Boot,
         seed: [u8; 32],
         now: Instant,
@@ -89,7 +90,15 @@ impl Process {
             events: vec![Event::KernelChanged],
             is_plane_stalled: false,
             restart_lease: options.restart_lease,
-            session: Session::new(options, fence, witness, Failpoints::default(), seed, now),
+            session: Session::new(
+                options,
+                floating,
+                fence,
+                witness,
+                Failpoints::default(),
+                seed,
+                now,
+            ),
             transactions: VecDeque::new(),
         })
     }
@@ -128,7 +137,9 @@ impl Process {
         while let Some(input) = next.take() {
             for output in self.session.handle_input(input, now) {
                 match output {
-                    Output::Heartbeat(report) => effects.push(Effect::Heartbeat(report)),
+                    Output::Heartbeat(report, extension) => {
+                        effects.push(Effect::Heartbeat(report, extension));
+                    }
                     Output::StreamTimedOut => effects.push(Effect::CloseStream),
                     Output::Peer(node, message) => effects.push(Effect::Peer(node, message)),
                     Output::Commit(transaction) => self.transactions.extend(transaction),
@@ -167,7 +178,7 @@ impl Process {
                     .cloned()
                     .collect(),
             ),
-            Stimulus::Order(order) => Input::Order(order),
+            Stimulus::Order(order, extension) => Input::Order(order, extension),
             Stimulus::StreamEnded => Input::StreamEnded,
             Stimulus::Peer(message) => Input::Peer(message),
             Stimulus::Terminate => Input::Stop(self.restart_lease),

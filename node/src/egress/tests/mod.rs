@@ -4,6 +4,7 @@ mod checks;
 mod cold_start;
 mod connections;
 mod fixture;
+mod floating;
 mod gateways;
 mod plan;
 mod ruleset;

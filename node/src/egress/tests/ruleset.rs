@@ -109,11 +109,13 @@ fn golden_rules_of_the_lease() {
     let lengths = LeaseDurations {
         regular: Duration::from_secs(3),
         restart: Duration::from_mins(1),
+        long_restart: Duration::from_mins(5),
     };
     assert_listing(
         "lease",
         [fence::build_grant_table(
             &[(ip("10.88.200.1"), 7)].into(),
+            &[ip("10.88.200.1")].into(),
             lengths,
             &[0; 16],
         )],

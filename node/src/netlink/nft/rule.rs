@@ -220,6 +220,10 @@ impl Rule {
         self.equals(Field::Meta(MetaKey::Oifname), format!("{name}\0"))
     }
 
+    pub fn iif(self, index: u32) -> Rule {
+        self.equals(Field::Meta(MetaKey::Iif), index.to_ne_bytes())
+    }
+
     pub fn oif(self, index: u32) -> Rule {
         self.equals(Field::Meta(MetaKey::Oif), index.to_ne_bytes())
     }
@@ -239,6 +243,19 @@ impl Rule {
         self.load(Field::Meta(MetaKey::Mark))
             .bitwise((!mask).to_ne_bytes(), value.to_ne_bytes())
             .store_meta(MetaKey::Mark)
+    }
+
+    pub fn has_priority(self, priority: u32) -> Rule {
+        self.equals(Field::Meta(MetaKey::Priority), priority.to_ne_bytes())
+    }
+
+    /// `meta priority set PRIORITY`.
+    pub fn set_priority(self, priority: u32) -> Rule {
+        self.immediate(
+            REGISTER,
+            DataAttribute::Value(priority.to_ne_bytes().into()),
+        )
+        .store_meta(MetaKey::Priority)
     }
 
     /// `meta pkttype set host`.

@@ -1,13 +1,16 @@
 //! The StatefulSet `db`, whose one Pod has floating IPs.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::Lab;
+use super::flows::Flows;
 use super::host::Host::{self, Node, Outside, Pod};
 use super::host::{Dual, V4, V6, of_pools};
 use super::objects::{POOLS, condition, denies};
 use super::route::{PORT, Route, expect_sources};
-use super::wait::until;
+use super::wait::{until, until_within};
 use crate::harness::{self, Kind};
 
 pub const FLOATING: Dual = of_pools(50);
@@ -89,6 +92,37 @@ pub fn expect_working(lab: &Lab, home: Host) {
         || read_hosted(lab),
         |it| it["status"] == "True",
     );
+}
+
+/// Waits until a Node's kernel has both IPs under the long lease.
+#[track_caller]
+pub fn expect_long_lease(node: u8) {
+    let script = "for set in long4 long6; do nft list set netdev holdfast-fence $set; done";
+    until(
+        "the IPs have the long lease",
+        || Node(node).shell(script),
+        |sets| FLOATING.iter().all(|ip| sets.contains(&ip.to_string())),
+    );
+}
+
+/// Waits until the IPs are hosted, for as long as that takes behind a silent Node's long lease.
+#[track_caller]
+pub fn await_long_lease(lab: &Lab) {
+    until_within(
+        Duration::from_mins(1),
+        "the long lease has ended",
+        || read_hosted(lab),
+        |hosted| hosted["status"] == "True",
+    );
+}
+
+/// Starts flows of both families to and from the Pod.
+pub fn start_flows(home: Host) -> Flows {
+    let routes = [
+        &list_inbound(Outside, home)[..],
+        &Route::to_partner(&[home]),
+    ];
+    Flows::start(&routes.concat(), Flows::PAUSE)
 }
 
 pub fn read_hosted(lab: &Lab) -> Value {

@@ -210,6 +210,7 @@ impl Run<'_> {
                 expect_ready(self.lab, "second", "False");
             }
             Fault::MovedFloatingPod => {
+                floating::expect_long_lease(self.floating_node);
                 let cut = self
                     .random
                     .random::<bool>()
@@ -217,8 +218,8 @@ impl Run<'_> {
                 self.floating_node = 3 - self.floating_node;
                 self.lab.objects.delete(Kind::Pod, "db-0");
                 floating::start_ordinal(self.lab, Pod(self.floating_node, 'b'));
-                floating::expect_working(self.lab, Pod(self.floating_node, 'b'));
                 if let Some(cut) = cut {
+                    floating::expect_reason(self.lab, "until its long lease");
                     cut.mend();
                 }
             }
@@ -264,6 +265,8 @@ impl Run<'_> {
 
         assert_eq!(self.datagrams.state().misdelivered.first(), None);
         expect_ready(self.lab, "second", "True");
+        // After a power cut, the IP waits for the long lease of the previous boot.
+        floating::await_long_lease(self.lab);
         floating::expect_working(self.lab, Pod(self.floating_node, 'b'));
         self.lab.judge();
         *self.lab.floating_nodes.lock() = vec![self.floating_node];

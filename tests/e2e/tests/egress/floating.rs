@@ -6,8 +6,9 @@ use std::time::{Duration, Instant, SystemTime};
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::floating::{
-    FLOATING, HOMES, create_set, expect_inbound, expect_reason, expect_working, list_inbound,
-    open_pools, read_hosted, schedule_ordinal, schedule_pod, start_ordinal,
+    FLOATING, HOMES, await_long_lease, create_set, expect_inbound, expect_long_lease,
+    expect_reason, expect_working, list_inbound, open_pools, read_hosted, schedule_ordinal,
+    schedule_pod, start_ordinal,
 };
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::Host::{self, Neighbour, Node, Outside, Pod};
@@ -251,7 +252,9 @@ pub fn maintenance_loses_no_packet_and_a_crash_no_connection(lab: &mut Lab) {
     flows.expect_no_loss();
     assert_eq!(read_hosted(lab), hosted);
 
+    // The connections also survive the end of the long lease.
     lab.agent(2).kill();
+    Node(2).shell("nft flush set netdev holdfast-fence armed-long");
     expect_reason(lab, "no agent is connected");
     lab.revive();
     flows.expect_answers();
@@ -270,17 +273,55 @@ pub fn a_partition_and_a_forced_deletion_move_it_without_an_operator(lab: &mut L
     let stale = Flows::to_partner(&[old]);
     stale.expect_answers();
 
+    expect_long_lease(1);
+
     let cut = Cut::off_the_group(1);
+    let cut_at = SystemTime::now();
     lab.objects.delete(Kind::Pod, "db-0");
     start_ordinal(lab, new);
+    expect_reason(lab, "Node node1 may still host it, until its long lease");
+    stale.expect_no_loss();
+
+    // From here on, only the kernel's timer ends the lease.
+    lab.agent(1).kill();
+    await_long_lease(lab);
+    let waited = cut_at.elapsed().expect("the clock advances");
     expect_working(lab, new);
     cut.mend();
-    lab.expect_sessions();
+    lab.revive();
     lab.agent(1).expect_renewals(4);
 
     let frames = lab.observer.since(began);
-    assert!(frames.iter().any(|frame| frame.mac == mac(1)));
+    let last = frames.iter().rfind(|frame| frame.mac == mac(1));
+    let lasted = last
+        .and_then(|frame| frame.at.duration_since(cut_at).ok())
+        .expect("the lease outlasts the cut");
+    print!("lasted {lasted:.1?}, moved after {waited:.1?} ");
+    assert!(lasted > Duration::from_secs(38), "the promise is 40 s");
     assert_eq!(verdict(&frames, |_| vec![1, 2]), Ok(()));
+}
+
+/// A stateful firewall drops what the server sends on a connection that conntrack has forgotten.
+pub fn an_agents_start_keeps_its_nodes_connections(lab: &mut Lab) {
+    let home = HOMES[0];
+    create_set(lab);
+    start_ordinal(lab, home);
+    expect_working(lab, home);
+
+    add_rule(
+        lab,
+        Node(2),
+        "inet host",
+        "filter hook input priority 0",
+        &format!("tcp sport {PORT} ct state != established drop"),
+    );
+    let connections = list_inbound(Node(2), home).map(Route::connect);
+    lab.agent(2).terminate();
+    lab.revive();
+
+    for connection in &connections {
+        connection.download(1);
+    }
 }
 
 pub fn it_opens_no_port_of_a_node_nor_of_the_next_pod(lab: &mut Lab) {

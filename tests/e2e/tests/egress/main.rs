@@ -19,6 +19,7 @@ mod hosts;
 mod idle;
 mod leases;
 mod links;
+mod long_lease;
 mod measurement;
 mod moves;
 mod neighbours;
@@ -180,6 +181,11 @@ const FLOATING: &[Case<Lab>] = &[
     case!(floating::streams_follow_a_pod_that_moves_or_is_recreated),
     case!(floating::maintenance_loses_no_packet_and_a_crash_no_connection),
     case!(floating::a_partition_and_a_forced_deletion_move_it_without_an_operator),
+    case!(floating::an_agents_start_keeps_its_nodes_connections),
+    case!(long_lease::a_crash_and_a_slow_restart_lose_no_packet_while_egress_ips_fail_over),
+    case!(long_lease::the_options_shorten_it),
+    case!(long_lease::without_an_agent_the_next_pod_gets_nothing),
+    case!(long_lease::routes_outlast_a_crash),
     case!(floating::a_pod_that_cannot_have_it_is_told_and_sends_nothing),
     case!(floating::the_older_pod_of_an_identity_has_it_and_only_then_overrides_an_egress),
     case!(floating::it_opens_no_port_of_a_node_nor_of_the_next_pod),

@@ -1,10 +1,12 @@
-//! Floating IPs during an upgrade from 0.4.0, which has none.
+//! Floating IPs during an upgrade from 0.4.0, which has none, and from 0.5.0, which has no long
+//! lease.
 
 use std::collections::BTreeSet;
 
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::floating::{
-    create_set, expect_working, list_inbound, read_hosted, start_ordinal,
+    create_set, expect_long_lease, expect_reason, expect_working, list_inbound, read_hosted,
+    start_flows, start_ordinal,
 };
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::{Host, MAIN, NODES, V4, V6};
@@ -68,6 +70,27 @@ pub fn an_old_agent_is_reported_and_its_upgrade_brings_the_ip(lab: &mut Lab) {
 
     replace_agent(lab, NODE, &binary());
     expect_working(lab, POD);
+}
+
+pub fn a_rollback_ends_the_long_lease_and_loses_no_packet(lab: &mut Lab) {
+    create_set(lab);
+    start_ordinal(lab, POD);
+    expect_working(lab, POD);
+    expect_long_lease(NODE);
+    let flows = start_flows(POD);
+
+    replace_agent(lab, NODE, &Release::LAST.binary());
+    replace_agent(lab, NODE, &binary());
+    expect_long_lease(NODE);
+    replace_agent(lab, NODE, &Release::LAST.binary());
+    flows.expect_no_loss();
+    drop(flows);
+
+    // The leader waits for no long lease, so the kernel must have none.
+    lab.agent(NODE).kill();
+    expect_reason(lab, "may leak with the Node's IP");
+    assert!(list_outbound().iter().all(|route| route.udp(1).is_err()));
+    lab.agent(NODE).binary = binary();
 }
 
 fn list_outbound() -> [Route; 2] {

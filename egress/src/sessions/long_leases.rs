@@ -1,0 +1,127 @@
+//! Keeps an IP from its next Node while another may have it under a long lease.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::time::Instant;
+
+use holdfast_statemachine::Name;
+use holdfast_statemachine::session::Session;
+use tracing::info;
+
+use super::Sessions;
+use crate::lease::Agent;
+use crate::long_lease::{ANY_IP, LongLease};
+use crate::placements::{Item, Placements};
+
+/// The Nodes that may have each IP under a long lease, although it is not assigned to them.
+pub(super) type LongHolders<'a> = HashMap<IpAddr, Vec<(&'a Name, &'a Agent)>>;
+
+impl Sessions {
+    /// Takes over the ledger's records at the start of a term.
+    pub fn inherit_long_leases<'a>(
+        &mut self,
+        records: impl Iterator<Item = (&'a str, &'a Session)>,
+        now: Instant,
+    ) {
+        let renewed = now + self.options.election;
+        for (node, record) in records {
+            let agent = self
+                .agents
+                .entry(node.into())
+                .or_insert_with(|| Agent::new(None, now));
+            agent.long_lease = LongLease::from_record(record, renewed);
+
+            // A previous leader has already ended the session that renewed it.
+            if !agent.owns_long_lease() {
+                agent.long_lease.end_renewals(renewed);
+            }
+        }
+    }
+
+    /// Call when the witnesses have cleared a restore, whose ledger may lack any long lease.
+    pub(super) fn assume_long_leases(&mut self, placements: &Placements, now: Instant) {
+        if !placements.has_long_leases || placements.floating_pools.is_empty() {
+            return;
+        }
+
+        for node in placements.nodes.keys() {
+            let agent = self
+                .agents
+                .entry(node.clone())
+                .or_insert_with(|| Agent::new(None, now));
+            agent.long_lease.assume_longest(now);
+        }
+    }
+
+    /// Whether a later leader would not find all that [`Sessions::assume_long_leases`] has assumed.
+    pub fn has_unrecorded_assumption(&self) -> bool {
+        let mut leases = self.agents.values().map(|agent| &agent.long_lease);
+        leases.any(|lease| lease.holds(ANY_IP) && !lease.is_recorded())
+    }
+
+    /// Returns whether any has expired.
+    pub(super) fn expire_long_leases(&mut self, now: Instant) -> bool {
+        let mut has_changed = false;
+        for (node, agent) in &mut self.agents {
+            let addresses = agent.long_lease.take_expired(now);
+            if !addresses.is_empty() {
+                info!(%node, ?addresses, "long lease expired");
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
+    pub(super) fn list_long_holders(&self) -> LongHolders<'_> {
+        let mut holders = LongHolders::new();
+        for (node, agent) in &self.agents {
+            let held = agent.long_lease.list_held();
+            for address in held.filter(|address| agent.assignment_of(*address).is_none()) {
+                holders.entry(address).or_default().push((node, agent));
+            }
+        }
+        holders
+    }
+
+    /// Why a long lease keeps an IP from a Node.
+    pub(super) fn find_long_lease_blocker(
+        &self,
+        item: &Item,
+        node: &Name,
+        holders: &LongHolders,
+        placements: &Placements,
+    ) -> Option<String> {
+        // Another boot under the same name may be another machine.
+        let find_rival = |address: IpAddr| {
+            let mut all = holders.get(&address)?.iter();
+            all.find(|(holder, agent)| *holder != node || !agent.owns_long_lease())
+        };
+
+        if let Some((holder, agent)) = find_rival(item.address) {
+            let seconds = agent.long_lease.length().as_secs();
+            let boot = if *holder == node {
+                "an earlier boot of "
+            } else {
+                ""
+            };
+            return Some(format!(
+                "{boot}Node {holder} may still host it, until its long lease of {seconds} s expires"
+            ));
+        }
+
+        let may_have_floated = item
+            .pool
+            .as_ref()
+            .is_some_and(|pool| placements.floating_pools.contains(pool));
+        if !may_have_floated || self.kept_ips.contains(&item.address) {
+            return None;
+        }
+
+        let (holder, agent) = find_rival(ANY_IP)?;
+        let seconds = agent.long_lease.length().as_secs();
+        Some(format!(
+            "no agent on Node {holder} has reported since the restore, so a long lease of \
+             {seconds} s may still be valid there"
+        ))
+    }
+}

@@ -1,0 +1,66 @@
+//! Requests the long lease for floating IPs, and applies it to those that the leader permits.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use holdfast_api::gateway::LONG_RESTART_LEASE;
+use holdfast_api::v1;
+
+use super::Session;
+use crate::egress::fence::LeaseDurations;
+
+impl Session {
+    /// The durations for a leader that grants restart leases of at most `restart_max`.
+    pub(super) fn choose_durations(
+        &self,
+        regular: Duration,
+        restart_max: Duration,
+    ) -> LeaseDurations {
+        let restart = self.options.restart_lease.min(restart_max);
+
+        // An operator who has shortened restarts at the controller means floating IPs too.
+        let is_long = self.floating.has_long_restart_lease && restart == self.options.restart_lease;
+        LeaseDurations {
+            regular,
+            restart,
+            long_restart: if is_long { LONG_RESTART_LEASE } else { restart },
+        }
+    }
+
+    /// The IPs whose mapping is safe without an agent. Until the data plane has written its own
+    /// rules, those are the ones that the previous agent has chosen.
+    fn list_requested(&self) -> impl Iterator<Item = IpAddr> {
+        let guarded = self.plane_status.guarded_ips.as_ref();
+        let guarded = guarded.unwrap_or(&self.inherited_long_ips).iter();
+        guarded.copied().filter(|_| self.floating.has_long_lease)
+    }
+
+    pub(super) fn build_extension(&self) -> v1::ReportExtension {
+        let durations = self
+            .fence
+            .lease_durations()
+            .filter(|_| self.stopping.is_some());
+
+        let mut extension = v1::ReportExtension::default();
+        extension.long_lease_ips = self.list_requested().map(|ip| ip.to_string()).collect();
+        extension.has_long_restart_lease =
+            durations.is_some_and(|lengths| lengths.long_restart > lengths.restart);
+        extension
+    }
+
+    pub(super) fn update_long_ips(&mut self) {
+        // Until a stream's first grant, a timer may run of which its leader does not know.
+        let may_add = self
+            .stream
+            .as_ref()
+            .is_some_and(|stream| stream.has_granted);
+
+        let long: BTreeSet<IpAddr> = self
+            .list_requested()
+            .filter(|address| self.permitted_long_ips.contains(address))
+            .filter(|address| may_add || self.fence.long_ips().contains(address))
+            .collect();
+        self.fence.set_long_ips(long);
+    }
+}
