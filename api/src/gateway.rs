@@ -2,6 +2,7 @@
 //! digests and witness keys.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -101,6 +102,11 @@ fn share_room(demands: &[usize], room: &mut usize) -> Vec<usize> {
 /// The value of a route in `RouteDigests`.
 pub fn digest_route(route: &v1::PodRoute) -> u64 {
     xxhash_rust::xxh3::xxh3_64(&route.encode_to_vec())
+}
+
+/// The value of a mapping in `FloatingMappings`.
+pub fn digest_mapping(address: IpAddr, pod_ip: IpAddr, pod_uid: &str) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(format!("{address} {pod_ip} {pod_uid}").as_bytes())
 }
 
 /// The source ports that a Pod may use.

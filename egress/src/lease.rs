@@ -136,6 +136,8 @@ pub struct Agent {
     /// Whether the agent would send the frames of a VLAN's IP untagged.
     pub ignores_vlans: bool,
     pub ignores_floating_ips: bool,
+    /// The digests of the floating IPs that its kernel maps. `None` if the agent has not said.
+    pub mappings: Option<BTreeSet<u64>>,
     /// The IPs that move away from it, as in `Assignments.awaited_hand_overs`.
     departures: BTreeMap<String, u64>,
     activity: Activity,
@@ -204,6 +206,7 @@ impl Agent {
             error: String::new(),
             ignores_vlans: false,
             ignores_floating_ips: false,
+            mappings: None,
             departures: BTreeMap::new(),
             activity: Activity::Awake,
             stream: None,
@@ -839,6 +842,9 @@ impl Agent {
             } else {
                 self.assignments.len()
             };
+        // Without a reported release, the next Node would wait for the long lease.
+        let is_released =
+            holds > 0 || *self.long_lease.boot() != wanted.boot || self.long_lease.is_over();
         // A witness waits for a set without it, so that no later leader depends on a stopped agent.
         let may_stop = stream
             .stopping_since
@@ -858,6 +864,7 @@ impl Agent {
             lease: lease.unwrap_or(0),
             farewell: may_stop
                 && is_done
+                && is_released
                 && self.recorded == self.desired
                 && self.proposed == self.desired
                 && self.long_lease.is_recorded(),
@@ -920,6 +927,7 @@ impl Agent {
             desired,
             recorded,
             proposed,
+            mappings: self.mappings.take(),
             long_lease: std::mem::take(&mut self.long_lease),
             last_heartbeat: self.last_heartbeat,
             ..Agent::new(None, now)

@@ -39,8 +39,8 @@ pub struct Placements {
     pub has_version_2: bool,
     /// Whether the cluster version has the long lease of floating IPs.
     pub has_long_leases: bool,
-    /// The pools that have opted into floating IPs.
-    pub floating_pools: BTreeSet<Name>,
+    /// The CIDRs of the pools that have opted into floating IPs.
+    pub floating_ranges: Vec<IpNet>,
 }
 
 /// A Node's row in the ledger.
@@ -198,7 +198,7 @@ impl Placements {
                 .collect(),
             has_version_2: tables.clock().rules >= 2,
             has_long_leases: leases_floating_ips_longer(tables.clock().rules),
-            floating_pools: list_floating_pools(ledger),
+            floating_ranges: list_floating_ranges(ledger),
         }
     }
 
@@ -309,10 +309,13 @@ impl Placements {
     }
 }
 
-fn list_floating_pools(ledger: &Ledger) -> BTreeSet<Name> {
-    let pools = ledger.tables().pools().keys();
-    let floating = pools.filter(|pool| ledger.is_floating_pool(pool));
-    floating.map(|pool| pool.name.clone()).collect()
+fn list_floating_ranges(ledger: &Ledger) -> Vec<IpNet> {
+    let pools = ledger.tables().pools().iter();
+    let floating = pools.filter(|(pool, _)| ledger.is_floating_pool(pool));
+    floating
+        .flat_map(|(_, row)| row.ranges.iter().copied())
+        .flat_map(range_to_cidrs)
+        .collect()
 }
 
 /// The ranges of the ExternalIPPools, without the withheld addresses that no Egress holds.

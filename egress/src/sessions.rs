@@ -17,8 +17,10 @@ use holdfast_api::v1;
 use holdfast_k8s_status::Realised;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::{PutSessions, Session, SessionState, name_long_lease};
+use ipnet::IpNet;
 
 use crate::lease::{Agent, Identity};
+use crate::long_lease::ANY_IP;
 use crate::metrics::Metrics;
 use crate::moves::Moves;
 use crate::options::{GatewayOptions, with_margin};
@@ -53,6 +55,8 @@ pub struct Sessions {
     has_recovered: bool,
     /// The IPs that a Node has kept since a restore, so that no silent Node can have them.
     kept_ips: BTreeSet<IpAddr>,
+    /// The ranges that have belonged to a floating pool in this term. An opt-out stops no timer.
+    floating_ranges: BTreeSet<IpNet>,
 }
 
 /// The state of an egress IP.
@@ -131,6 +135,7 @@ impl Sessions {
             is_recovering: witnesses.has_unconfirmed_set(),
             has_recovered: false,
             kept_ips: BTreeSet::new(),
+            floating_ranges: BTreeSet::new(),
             agents,
             witnesses,
             watchlist,
@@ -254,6 +259,12 @@ impl Sessions {
         if is_first && self.witnesses.has_unconfirmed_set() {
             agent.inherit_leased_ips();
         }
+
+        // A valid lease shows that no other silent Node has the IP, however late it is reported.
+        if agent.long_lease.holds(ANY_IP) {
+            let leased = agent.carried.iter().filter(|(_, hosted)| hosted.is_leased);
+            self.kept_ips.extend(leased.map(|(address, _)| address));
+        }
         has_changed || was_awaited || had_unconfirmed_set != self.witnesses.has_unconfirmed_set()
     }
 
@@ -294,7 +305,7 @@ impl Sessions {
 
     /// The sessions and long leases that differ from the ledger's. Call
     /// [`Sessions::commit_proposal`] before the next proposal.
-    pub fn prepare_proposal(&mut self) -> Vec<(Name, Option<Session>)> {
+    pub fn prepare_proposal(&mut self, placements: &Placements) -> Vec<(Name, Option<Session>)> {
         let differing = self
             .agents
             .iter_mut()
@@ -309,7 +320,7 @@ impl Sessions {
         let differing = self
             .agents
             .iter_mut()
-            .filter(|(_, agent)| !agent.long_lease.is_recorded());
+            .filter(|(_, agent)| placements.has_long_leases && !agent.long_lease.is_recorded());
         for (node, Agent { long_lease, .. }) in differing.take(PutSessions::MAX - rows.len()) {
             long_lease.proposed = long_lease.build_record();
             rows.push((name_long_lease(node), long_lease.proposed.clone()));

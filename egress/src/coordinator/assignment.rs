@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::Instant;
 
-use holdfast_api::gateway::{SHARED_BLOCK, SMALL_HAND_OVER_MAX};
+use holdfast_api::gateway::{SHARED_BLOCK, SMALL_HAND_OVER_MAX, digest_mapping};
 use holdfast_api::v1;
 use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
@@ -194,12 +194,17 @@ impl Coordinator {
     fn publish_states(&mut self, mut states: Vec<AddressState>, turn: Turn) {
         let faulty = self.health.cut_off_nodes(turn.now);
         for (item, state) in self.placements.addresses.iter().zip(&mut states) {
-            if let AddressState::Hosted(node) = state
-                && let Some(why) = self.find_fault(item, node, &faulty, turn.now)
-            {
+            let AddressState::Hosted(node) = state else {
+                continue;
+            };
+            if let Some(why) = self.find_fault(item, node, &faulty, turn.now) {
                 *state = AddressState::Impaired(node.clone(), why);
+            } else if self.is_mapped(item.address, node) == Some(false) {
+                // A readiness gate stays open, so the mere lack of a fault must not open it.
+                *state = AddressState::Configuring(node.clone());
             }
         }
+
         self.needed_features().annotate_states(
             &self.placements,
             &self.sessions.agents,
@@ -291,6 +296,13 @@ impl Coordinator {
             self.bgp
                 .annotate_paths(explainer.explain_pod(pod, destination), placements),
         )
+    }
+
+    /// Whether a Node maps a floating IP to its present Pod. An agent of 0.5.0 does not say.
+    fn is_mapped(&self, address: IpAddr, node: &Name) -> Option<bool> {
+        let target = self.floating.get(address)?;
+        let mappings = self.sessions.agents.get(node)?.mappings.as_ref()?;
+        Some(mappings.contains(&digest_mapping(address, target.pod_ip?, &target.uid)))
     }
 
     fn find_mapping_fault(&self, address: IpAddr, node: &Name) -> Option<String> {

@@ -198,6 +198,9 @@ impl Coordinator {
         self.complete_earlier_hand_overs(node, &mut report.hand_overs);
         self.emit_new_warnings(node, &report);
         self.traffic.handle_report(node, &mut report);
+        if report.health.is_some() {
+            self.record_mappings(node, extension.mappings.take());
+        }
         let has_new_health = self.record_health(node, &mut report, now);
 
         // A leader of an earlier release, which may still be elected, would not wait for the lease.
@@ -317,6 +320,16 @@ impl Coordinator {
         if let Some(stream) = self.streams.get_mut(node) {
             stream.topology.handle_report(&report.topology_digests);
             stream.floating_digest = stream.floating_digest.or(report.floating_digest);
+        }
+    }
+
+    fn record_mappings(&mut self, node: &Name, mappings: Option<v1::FloatingMappings>) {
+        let mappings = mappings.map(|mappings| mappings.digests.into_iter().collect());
+        if let Some(agent) = self.sessions.agents.get_mut(node)
+            && agent.mappings != mappings
+        {
+            agent.mappings = mappings;
+            self.request_reassignment(node);
         }
     }
 

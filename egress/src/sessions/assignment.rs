@@ -97,6 +97,7 @@ fn check_floating_host<'a>(
 impl Sessions {
     /// Assigns the egress IPs to the agents. Returns the state of each.
     pub fn assign_ips(&mut self, placements: &Placements, now: Instant) -> Vec<AddressState> {
+        self.floating_ranges.extend(&placements.floating_ranges);
         let holders = self.list_holders();
         self.begin_moves(placements, &holders, now);
 
@@ -371,9 +372,7 @@ impl Sessions {
             );
         }
 
-        if let Some(why) =
-            self.find_long_lease_blocker(item, node, &inputs.long_holders, inputs.placements)
-        {
+        if let Some(why) = self.find_long_lease_blocker(item, node, &inputs.long_holders) {
             return Some(why);
         }
 

@@ -39,16 +39,19 @@ impl Sessions {
     }
 
     /// Call when the witnesses have cleared a restore, whose ledger may lack any long lease.
+    /// Its version says nothing, because the backup may be from before an upgrade.
     pub(super) fn assume_long_leases(&mut self, placements: &Placements, now: Instant) {
-        if !placements.has_long_leases || placements.floating_pools.is_empty() {
+        if self.floating_ranges.is_empty() {
             return;
         }
 
+        // The agents include those of deleted Nodes that the backup has.
         for node in placements.nodes.keys() {
-            let agent = self
-                .agents
+            self.agents
                 .entry(node.clone())
                 .or_insert_with(|| Agent::new(None, now));
+        }
+        for agent in self.agents.values_mut() {
             agent.long_lease.assume_longest(now);
         }
     }
@@ -89,7 +92,6 @@ impl Sessions {
         item: &Item,
         node: &Name,
         holders: &LongHolders,
-        placements: &Placements,
     ) -> Option<String> {
         // Another boot under the same name may be another machine.
         let find_rival = |address: IpAddr| {
@@ -109,10 +111,10 @@ impl Sessions {
             ));
         }
 
-        let may_have_floated = item
-            .pool
-            .as_ref()
-            .is_some_and(|pool| placements.floating_pools.contains(pool));
+        let may_have_floated = self
+            .floating_ranges
+            .iter()
+            .any(|range| range.contains(&item.address));
         if !may_have_floated || self.kept_ips.contains(&item.address) {
             return None;
         }

@@ -263,6 +263,21 @@ impl Advertiser {
         }
     }
 
+    /// A warning if the speaker's route to a floating IP would end before its long lease.
+    pub fn describe_short_routes(&self) -> Option<String> {
+        let routes = self.routes.lock();
+        if self.route_link.is_some() || !routes.has_egress_ips {
+            return None;
+        }
+
+        let mut announced = routes.announced.iter().flat_map(Epochs::keys);
+        let address = announced.find(|address| routes.permit.long.contains(address))?;
+        Some(format!(
+            "the route of floating IP {address} outlasts the agent only as long as those of this \
+             Node's egress IPs: give their pools different Nodes"
+        ))
+    }
+
     pub fn yield_routers(&self, routers: BTreeSet<IpAddr>) {
         self.speaker.yield_routers(routers);
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use holdfast_api::gateway::digest_mapping;
 use holdfast_api::v1;
 use ipnet::IpNet;
 
@@ -76,6 +77,16 @@ impl DesiredState {
             .iter()
             .filter(|(_, target)| !target.uid.is_empty());
         local.map(|(address, _)| *address)
+    }
+
+    /// The report that the kernel maps these floating IPs as ordered.
+    pub fn digest_mappings(&self, mapped: impl Iterator<Item = IpAddr>) -> v1::FloatingMappings {
+        let mut mappings = v1::FloatingMappings::default();
+        mappings.digests.extend(mapped.filter_map(|address| {
+            let target = self.floating.get(&address)?;
+            Some(digest_mapping(address, target.pod_ip?, &target.uid))
+        }));
+        mappings
     }
 
     fn apply_floating_update(&mut self, update: v1::FloatingUpdate) {

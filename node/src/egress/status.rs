@@ -39,6 +39,8 @@ pub struct DataPlaneStatus {
     /// The floating IPs that the kernel keeps from any other Pod. `None` while the previous agent's
     /// tables are in use.
     pub guarded_ips: Option<BTreeSet<IpAddr>>,
+    /// The mappings that the health in `report` has judged.
+    pub mappings: Option<v1::FloatingMappings>,
 }
 
 pub struct Reporter {

@@ -89,18 +89,28 @@ pub fn write_tables(
 /// Whether the kernel has `CONFIG_NF_TABLES_BRIDGE`.
 pub fn can_filter_bridges(netlink: &Netlink) -> bool {
     static IS_SUPPORTED: OnceLock<bool> = OnceLock::new();
-    *IS_SUPPORTED.get_or_init(|| {
-        let mut table = Table::new(TableId(BRIDGE.0, "holdfast-trial"));
-        table.add_chain("trial", Some(Hook::Filter(PreRouting, 0)), []);
+    if let Some(is_supported) = IS_SUPPORTED.get() {
+        return *is_supported;
+    }
 
-        let mut trial = Transaction::begin();
-        trial.ensure_table(&table);
-        trial.remove_table(table.id);
-        trial
-            .commit(netlink)
-            .inspect_err(|error| warn!(%error, "nftables cannot filter bridges"))
-            .is_ok()
-    })
+    let mut table = Table::new(TableId(BRIDGE.0, "holdfast-trial"));
+    table.add_chain("trial", Some(Hook::Filter(PreRouting, 0)), []);
+
+    let mut trial = Transaction::begin();
+    trial.ensure_table(&table);
+    trial.remove_table(table.id);
+
+    match trial.commit(netlink) {
+        Ok(()) => *IS_SUPPORTED.get_or_init(|| true),
+        Err(error) => {
+            warn!(%error, "nftables cannot filter bridges");
+            // Any other error may pass, so the next call tries again.
+            if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Unsupported) {
+                IS_SUPPORTED.get_or_init(|| false);
+            }
+            false
+        }
+    }
 }
 
 /// Ends the mappings of these floating IPs and Pod IPs in the previous agent's table.

@@ -230,8 +230,8 @@ pub struct Flags {
         help_heading = "Egress gateway"
     )]
     pub(super) egress_lease: Option<String>,
-    /// Longest lease that an agent may request to keep its egress IPs across a restart, 0s to 10m
-    /// [default: 60s]
+    /// Longest lease that an agent may request to keep its egress IPs across a restart, 0s to 10m.
+    /// Below 60s, it also limits floating IPs [default: 60s]
     #[arg(
         long,
         env = "HOLDFAST_EGRESS_RESTART_LEASE",

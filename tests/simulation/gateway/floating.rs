@@ -271,3 +271,19 @@ fn an_old_agent_hosts_no_floating_ip_until_it_is_upgraded() {
         assert_eq!(world.machines[HOST].hosts_ip(floating_ip(0)), is_hosted);
     }
 }
+
+/// A readiness gate opens on this status, and stays open.
+#[test]
+fn a_floating_ip_counts_as_hosted_only_once_it_is_mapped() {
+    let mut world = start_with_pod();
+    world.schedule_floating_pod(0, HOST);
+    world.run_for(3_000);
+
+    world.add_fault(HOST, NodeFault::StalledDataPlane, 2_000);
+    world.api.edit_floating_set().start_sandbox(0);
+    world.run_for(1_500);
+    let key = (name_floating_owner(NAMESPACE, "db-0"), floating_ip(0));
+    assert!(matches!(world.api.status[&key].state, Realised::Pending(_)));
+
+    world.settle_floating_ips(1_000);
+}

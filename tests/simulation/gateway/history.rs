@@ -48,10 +48,10 @@ impl Workload {
 
     /// How much longer an IP may wait for a Node that is gone.
     fn long_wait(self) -> u64 {
-        if self == Workload::WithLongLeases {
-            LONGEST_WAIT
-        } else {
+        if self == Workload::Egresses {
             0
+        } else {
+            LONGEST_WAIT
         }
     }
 }

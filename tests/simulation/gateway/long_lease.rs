@@ -233,7 +233,38 @@ fn a_restore_delays_no_new_ip_once_every_node_has_reported() {
 }
 
 #[test]
-fn the_option_or_a_rollback_brings_the_short_lease_back() {
+fn a_backup_from_before_the_upgrade_waits_even_for_a_deleted_node() {
+    let mut world = World::at_version(1, HOST + 1, 5);
+    world.start_floating_pod(0, HOST);
+    world.run_for(10_000);
+    let backup = world.controller.back_up();
+    assert!(world.operate(Action::RaiseRules(RaiseRules { to: 6 })));
+    world.run_for(3_000);
+    stop(&mut world);
+    world.run_for(15_000);
+
+    world.change_leader();
+    world.controller.restore(Some(backup), &world.network);
+    world.api.edit_node(HOST).is_deleted = true;
+    expect_move(&mut world, 300_000..=LONGEST_WAIT + 20_000);
+}
+
+#[test]
+fn an_agent_that_returns_after_a_restore_waits_for_no_silent_node() {
+    let mut world = start_with_pod();
+    stop(&mut world);
+    world.cut_power(0, FOREVER);
+    world.run_for(15_000);
+    world.reinstall();
+    expect_hosted_for(&mut world, 20_000);
+
+    world.machines[HOST].faults.clear();
+    world.run_for(3_000);
+    world.settle_floating_ips(0);
+}
+
+#[test]
+fn the_option_brings_the_short_lease_back() {
     let mut world = start_with_pod();
     reconfigure(&mut world, FloatingLease::Short);
     crash(&mut world);

@@ -55,7 +55,7 @@ pub enum FloatingLease {
     Long,
     /// With an explicit `--restart-lease`.
     LongExceptRestarts,
-    /// With `--floating-lease=short`. An agent of 0.5.0 sends the same messages.
+    /// With `--floating-lease=short`. An agent of 0.5.0 requests the same.
     Short,
 }
 

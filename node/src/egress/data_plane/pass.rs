@@ -448,6 +448,9 @@ impl DataPlane {
         };
         self.state.readings().has_no_restart_helper = settings.advertising.has_no_restart_helper;
 
+        let mapped = plan.mapped_floating_ips().map(|(address, _)| address);
+        self.reporter.next.mappings = Some(plan.orders.digest_mappings(mapped));
+
         let health = self
             .reporter
             .next
@@ -462,6 +465,9 @@ impl DataPlane {
             health.warnings.extend(plan.check_bridge_uplinks());
         }
         health.warnings.extend(plan.floating.describe_unguarded());
+        health
+            .warnings
+            .extend(self.claims.advertiser.describe_short_routes());
         health
             .warnings
             .extend(self.claims.describe_duplicates(Instant::now()));

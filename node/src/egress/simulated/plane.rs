@@ -202,6 +202,8 @@ impl Plane {
         let floating = self.orders.list_local_floating_ips();
         let mapped = floating.filter(|address| self.orders.floating[address].pod_ip.is_some());
         self.next.guarded_ips = Some(mapped.collect());
+        let floating = self.orders.list_local_floating_ips();
+        self.next.mappings = Some(self.orders.digest_mappings(floating));
         self.next.report.health = Some(v1::NodeHealth::default());
         if has_new_routes {
             observed.state.readings().routes = self.selected_routes();

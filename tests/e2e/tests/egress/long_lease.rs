@@ -226,4 +226,11 @@ pub fn routes_outlast_a_crash(lab: &mut Lab) {
     assert_eq!(racks::has_routes(2, FLOATING), [true; 2]);
     assert_eq!(Node(2).egress_addresses(), FLOATING);
     flows.expect_no_loss();
+
+    // An egress IP brings the short restart time back, by another session.
+    lab.agent(2).start(&["--egress-route-link=egress0"], &[]);
+    lab.expect_sessions();
+    lab.main_egress_on(2);
+    lab.agent(2).expect_renewals(4);
+    flows.expect_no_loss();
 }

@@ -72,15 +72,19 @@ pub fn an_old_agent_is_reported_and_its_upgrade_brings_the_ip(lab: &mut Lab) {
     expect_working(lab, POD);
 }
 
-pub fn a_rollback_ends_the_long_lease_and_loses_no_packet(lab: &mut Lab) {
+pub fn the_long_lease_comes_and_goes_without_a_lost_packet(lab: &mut Lab) {
+    found_with(lab, Release::LAST);
     create_set(lab);
     start_ordinal(lab, POD);
     expect_working(lab, POD);
-    expect_long_lease(NODE);
+    lab.expect_witnesses(&NODES);
     let flows = start_flows(POD);
 
-    replace_agent(lab, NODE, &Release::LAST.binary());
-    replace_agent(lab, NODE, &binary());
+    replace_replicas(lab, &binary());
+    for node in NODES {
+        replace_agent(lab, node, &binary());
+    }
+    lab.replicas.holdfast("settings set --rules-hold 6");
     expect_long_lease(NODE);
     replace_agent(lab, NODE, &Release::LAST.binary());
     flows.expect_no_loss();

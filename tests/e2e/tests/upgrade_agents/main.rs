@@ -43,7 +43,7 @@ fn main() -> ExitCode {
     let one_to_one: &[Case<Lab>] = &[
         case!(floating::the_rollback_window_changes_no_traffic_and_an_event_says_how_to_end_it),
         case!(floating::an_old_agent_is_reported_and_its_upgrade_brings_the_ip),
-        case!(floating::a_rollback_ends_the_long_lease_and_loses_no_packet),
+        case!(floating::the_long_lease_comes_and_goes_without_a_lost_packet),
     ];
 
     lan::main(vec![
