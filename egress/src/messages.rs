@@ -35,7 +35,6 @@ pub enum Input {
         node: Name,
         stream: u64,
         report: Box<v1::NodeReport>,
-        extension: v1::ReportExtension,
         is_renewed: bool,
     },
     Closed {
@@ -82,7 +81,7 @@ pub enum StreamOutput {
     Welcome(v1::Welcome),
     /// This also closes the stream.
     Refuse(String),
-    Order(Box<v1::NodeOrder>, v1::OrderExtension),
+    Order(Box<v1::NodeOrder>),
     /// Lets the renewer answer the next heartbeat, if it comes before `until`. `number` is that of
     /// the last order.
     Delegate {

@@ -10,7 +10,6 @@ use holdfast_statemachine::command::{Kubelet, ObjectId, Selector, Subnet};
 use holdfast_statemachine::floating::FloatingIp;
 use holdfast_statemachine::owner_kind::{name_floating_owner, parse_floating_owner};
 use holdfast_statemachine::row::{EgressItemRow, EgressRow, Holder, NodeRow};
-use holdfast_statemachine::rules::leases_floating_ips_longer;
 use holdfast_statemachine::scheduler::zone;
 use holdfast_statemachine::{Event, Ledger, Millis, Name, PoolId, PoolKind, Range};
 use ipnet::{IpNet, Ipv4Subnets, Ipv6Subnets};
@@ -37,10 +36,6 @@ pub struct Placements {
     pub steering: BTreeMap<Name, Steering>,
     /// Whether the cluster version has witnesses and exclusions.
     pub has_version_2: bool,
-    /// Whether the cluster version has the long lease of floating IPs.
-    pub has_long_leases: bool,
-    /// The CIDRs of the pools that have opted into floating IPs.
-    pub floating_ranges: Vec<IpNet>,
 }
 
 /// A Node's row in the ledger.
@@ -197,8 +192,6 @@ impl Placements {
                 .map(|(node, pools)| (node.clone(), pools.clone()))
                 .collect(),
             has_version_2: tables.clock().rules >= 2,
-            has_long_leases: leases_floating_ips_longer(tables.clock().rules),
-            floating_ranges: list_floating_ranges(ledger),
         }
     }
 
@@ -307,15 +300,6 @@ impl Placements {
             _ => true,
         }
     }
-}
-
-fn list_floating_ranges(ledger: &Ledger) -> Vec<IpNet> {
-    let pools = ledger.tables().pools().iter();
-    let floating = pools.filter(|(pool, _)| ledger.is_floating_pool(pool));
-    floating
-        .flat_map(|(_, row)| row.ranges.iter().copied())
-        .flat_map(range_to_cidrs)
-        .collect()
 }
 
 /// The ranges of the ExternalIPPools, without the withheld addresses that no Egress holds.

@@ -56,7 +56,7 @@ impl Renewer {
                     },
                 );
             }
-            StreamOutput::Order(order, _) => {
+            StreamOutput::Order(order) => {
                 _ = self
                     .delegations
                     .entry(stream)

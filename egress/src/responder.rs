@@ -66,12 +66,18 @@ impl Responder {
         self.streams.remove(&stream);
     }
 
-    pub fn handle_output(&mut self, stream: u64, output: StreamOutput, now: Instant) {
+    pub fn handle_output(
+        &mut self,
+        stream: u64,
+        output: StreamOutput,
+        extension: v1::OrderExtension,
+        now: Instant,
+    ) {
         match output {
             StreamOutput::Welcome(welcome) => {
                 self.send_response(stream, Ok(v1::LeaderMessage::from_welcome(welcome)));
             }
-            StreamOutput::Order(order, extension) => {
+            StreamOutput::Order(order) => {
                 self.handle_order(stream, *order, extension, now);
             }
             StreamOutput::Refuse(why) => {
@@ -170,28 +176,28 @@ mod tests {
 
     const CAPACITY: usize = 8;
 
+    impl Responder {
+        fn send(&mut self, stream: u64, output: StreamOutput, now: Instant) {
+            self.handle_output(stream, output, v1::OrderExtension::default(), now);
+        }
+    }
+
     fn grant(number: u64, is_idle: bool) -> StreamOutput {
         let idle_ms = if is_idle { 10_000 } else { 0 };
-        StreamOutput::Order(
-            Box::new(v1::NodeOrder {
-                number,
-                lease: 1,
-                idle_ms,
-                ..Default::default()
-            }),
-            v1::OrderExtension::default(),
-        )
+        StreamOutput::Order(Box::new(v1::NodeOrder {
+            number,
+            lease: 1,
+            idle_ms,
+            ..Default::default()
+        }))
     }
 
     fn poll(number: u64) -> StreamOutput {
-        StreamOutput::Order(
-            Box::new(v1::NodeOrder {
-                number,
-                report_now: true,
-                ..Default::default()
-            }),
-            v1::OrderExtension::default(),
-        )
+        StreamOutput::Order(Box::new(v1::NodeOrder {
+            number,
+            report_now: true,
+            ..Default::default()
+        }))
     }
 
     /// The numbers of the orders that have arrived.
@@ -211,7 +217,7 @@ mod tests {
     fn connect(responder: &mut Responder, stream: u64, is_idle: bool) -> Agent {
         let (responses, mut agent) = channel(CAPACITY);
         responder.add_stream(stream, Sink::Plain(responses));
-        responder.handle_output(stream, grant(1, is_idle), Instant::now());
+        responder.send(stream, grant(1, is_idle), Instant::now());
         assert_eq!(receive(&mut agent), [1], "the first grant never waits");
         agent
     }
@@ -226,9 +232,9 @@ mod tests {
 
         let now = Instant::now();
         for stream in 0..1_000 {
-            responder.handle_output(stream, poll(2), now);
+            responder.send(stream, poll(2), now);
         }
-        responder.handle_output(1_000, grant(2, false), now);
+        responder.send(1_000, grant(2, false), now);
         assert_eq!(receive(&mut watched), [2]);
         assert!(idle.iter().all(Receiver::is_empty));
         assert_eq!(responder.oldest_poll(), Some(now));
@@ -250,14 +256,14 @@ mod tests {
             .collect();
 
         for stream in 0..1_000 {
-            responder.handle_output(stream, grant(2, true), Instant::now());
+            responder.send(stream, grant(2, true), Instant::now());
         }
         assert_eq!(
             (responder.has_backlog(), responder.oldest_poll()),
             (true, None)
         );
 
-        responder.handle_output(999, poll(3), Instant::now());
+        responder.send(999, poll(3), Instant::now());
         responder.send_batch();
         assert_eq!(receive(&mut idle[999]), [2, 3]);
         assert_eq!(
@@ -273,10 +279,10 @@ mod tests {
             let mut agent = connect(&mut responder, 1, true);
             assert!(responder.may_delay_heartbeat(1));
 
-            responder.handle_output(1, poll(2), Instant::now());
+            responder.send(1, poll(2), Instant::now());
             assert!(!responder.may_delay_heartbeat(1));
 
-            responder.handle_output(1, last, Instant::now());
+            responder.send(1, last, Instant::now());
             assert_eq!(receive(&mut agent), expected);
         }
     }
@@ -288,7 +294,7 @@ mod tests {
 
         for number in 0..=CAPACITY as u64 {
             assert!(responder.has_stream(1));
-            responder.handle_output(1, grant(2 + number, true), Instant::now());
+            responder.send(1, grant(2 + number, true), Instant::now());
         }
         assert!(!responder.has_stream(1));
     }

@@ -17,7 +17,6 @@ use holdfast_api::v1;
 use holdfast_k8s_status::Realised;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::{PutSessions, Session, SessionState, name_long_lease};
-use ipnet::IpNet;
 
 use crate::lease::{Agent, Identity};
 use crate::long_lease::ANY_IP;
@@ -56,7 +55,9 @@ pub struct Sessions {
     /// The IPs that a Node has kept since a restore, so that no silent Node can have them.
     kept_ips: BTreeSet<IpAddr>,
     /// The ranges that have belonged to a floating pool in this term. An opt-out stops no timer.
-    floating_ranges: BTreeSet<IpNet>,
+    floating_ranges: BTreeSet<(IpAddr, IpAddr)>,
+    /// Whether the cluster version has the long lease.
+    pub has_long_leases: bool,
 }
 
 /// The state of an egress IP.
@@ -136,6 +137,7 @@ impl Sessions {
             has_recovered: false,
             kept_ips: BTreeSet::new(),
             floating_ranges: BTreeSet::new(),
+            has_long_leases: false,
             agents,
             witnesses,
             watchlist,
@@ -305,7 +307,7 @@ impl Sessions {
 
     /// The sessions and long leases that differ from the ledger's. Call
     /// [`Sessions::commit_proposal`] before the next proposal.
-    pub fn prepare_proposal(&mut self, placements: &Placements) -> Vec<(Name, Option<Session>)> {
+    pub fn prepare_proposal(&mut self) -> Vec<(Name, Option<Session>)> {
         let differing = self
             .agents
             .iter_mut()
@@ -320,7 +322,7 @@ impl Sessions {
         let differing = self
             .agents
             .iter_mut()
-            .filter(|(_, agent)| placements.has_long_leases && !agent.long_lease.is_recorded());
+            .filter(|(_, agent)| self.has_long_leases && !agent.long_lease.is_recorded());
         for (node, Agent { long_lease, .. }) in differing.take(PutSessions::MAX - rows.len()) {
             long_lease.proposed = long_lease.build_record();
             rows.push((name_long_lease(node), long_lease.proposed.clone()));

@@ -35,6 +35,7 @@ const HISTORY_PAGES: u64 = 32;
 
 enum Request {
     Input(Input),
+    Heartbeat(Input, v1::ReportExtension),
     Query(Box<dyn FnOnce(&Coordinator) + Send>),
 }
 
@@ -104,7 +105,7 @@ impl Term {
         &self,
         mut events: mpsc::Receiver<impl Into<TermEvent>>,
         requests: mpsc::Sender<Request>,
-        mut outputs: mpsc::UnboundedReceiver<(u64, StreamOutput)>,
+        mut outputs: mpsc::UnboundedReceiver<(u64, StreamOutput, v1::OrderExtension)>,
     ) -> Option<()> {
         let mut renewer = Renewer::new(self.gateway.options.lease);
         let mut responder = Responder::default();
@@ -117,9 +118,9 @@ impl Term {
             let event = tokio::select! {
                 Some(event) = events.recv() => event.into().0,
                 output = outputs.recv() => {
-                    let (stream, output) = output?;
+                    let (stream, output, extension) = output?;
                     renewer.handle_output(stream, &output);
-                    self.send_output(&mut responder, stream, output);
+                    self.send_output(&mut responder, stream, output, extension);
                     continue;
                 }
                 () = &mut connections_ready, if responder.has_backlog() => {
@@ -158,13 +159,13 @@ impl Term {
                         responder.close_stream(stream);
                         continue;
                     }
-                    Request::Input(Input::Heartbeat {
+                    let input = Input::Heartbeat {
                         node,
                         stream,
                         report,
-                        extension,
                         is_renewed: renewal.is_some(),
-                    })
+                    };
+                    Request::Heartbeat(input, extension)
                 }
                 EventKind::Closed { node, stream } => {
                     Request::Input(Input::Closed { node, stream })
@@ -195,17 +196,23 @@ impl Term {
                 && let Some(grant) =
                     renewer.finish_renewal(renewal, self.is_leader(), caught_up, Instant::now())
             {
-                let order = StreamOutput::Order(Box::new(grant), v1::OrderExtension::default());
-                self.send_output(&mut responder, stream, order);
+                let order = StreamOutput::Order(Box::new(grant));
+                self.send_output(&mut responder, stream, order, v1::OrderExtension::default());
             }
         }
     }
 
-    fn send_output(&self, responder: &mut Responder, stream: u64, output: StreamOutput) {
-        if matches!(&output, StreamOutput::Order(order, _) if order.lease != 0) {
+    fn send_output(
+        &self,
+        responder: &mut Responder,
+        stream: u64,
+        output: StreamOutput,
+        extension: v1::OrderExtension,
+    ) {
+        if matches!(&output, StreamOutput::Order(order) if order.lease != 0) {
             self.gateway.metrics.renewals.inc();
         }
-        responder.handle_output(stream, output, Instant::now());
+        responder.handle_output(stream, output, extension, Instant::now());
     }
 
     /// The longest time for which a heartbeat may have waited to be read, or the request for one to
@@ -222,7 +229,7 @@ impl Term {
     async fn run_coordinator(
         &self,
         mut requests: mpsc::Receiver<Request>,
-        outputs: mpsc::UnboundedSender<(u64, StreamOutput)>,
+        outputs: mpsc::UnboundedSender<(u64, StreamOutput, v1::OrderExtension)>,
     ) {
         let Term { node, gateway, .. } = self;
         let _exclusive = gateway.coordinator_lock.lock().await;
@@ -279,6 +286,14 @@ impl Term {
                             Instant::now(),
                         );
                     }
+                    Request::Heartbeat(input, extension) => {
+                        coordinator.handle_extended_input(
+                            input,
+                            extension,
+                            |uid| gateway.view.runs_on_host(uid),
+                            Instant::now(),
+                        );
+                    }
                     Request::Query(answer) => answer(&coordinator),
                 }
             }
@@ -293,7 +308,8 @@ impl Term {
                 lag: self.measure_lag(now),
             };
             for output in coordinator.finish_turn(turn) {
-                self.execute_output(output, &outputs, &mut proposals);
+                let extension = coordinator.take_extension(&output);
+                self.execute_output(output, extension, &outputs, &mut proposals);
             }
             self.caught_up
                 .send_replace(now.checked_sub(turn.lag).unwrap_or(now));
@@ -353,11 +369,12 @@ impl Term {
     fn execute_output(
         &self,
         output: Output,
-        streams: &mpsc::UnboundedSender<(u64, StreamOutput)>,
+        extension: v1::OrderExtension,
+        streams: &mpsc::UnboundedSender<(u64, StreamOutput, v1::OrderExtension)>,
         proposals: &mut JoinSet<(Rows, Proposal)>,
     ) {
         match output {
-            Output::Stream(stream, output) => drop(streams.send((stream, output))),
+            Output::Stream(stream, output) => drop(streams.send((stream, output, extension))),
             Output::Propose(rows, action) => {
                 let node = self.node.clone();
                 let term = self.number;

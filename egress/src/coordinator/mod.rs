@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use holdfast_api::v1;
 use holdfast_bridge::gateway::{Cluster, Update};
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{Ledger, Name, Revision};
@@ -77,6 +78,8 @@ pub struct Coordinator {
     last_tick: Instant,
     last_review: Instant,
     outputs: Vec<Output>,
+    /// By stream. A turn has at most one order for each.
+    order_extensions: BTreeMap<u64, v1::OrderExtension>,
 
     placements: Placements,
     ledger_copy: LedgerCopy,
@@ -147,6 +150,7 @@ impl Coordinator {
             metrics.clone(),
             now,
         );
+        sessions.read_floating_settings(ledger);
         sessions.inherit_long_leases(ledger.long_leases(), now);
         let mut routes = Routes::default();
         sessions.update_watchlist(&placements, &[], now);
@@ -160,6 +164,7 @@ impl Coordinator {
             last_tick: now,
             last_review: now,
             outputs: Vec::new(),
+            order_extensions: BTreeMap::new(),
             placements,
             ledger_copy: LedgerCopy::Current,
             liveness: ledger.liveness(),
@@ -199,13 +204,23 @@ impl Coordinator {
         is_pod_running: impl Fn(&str) -> bool,
         now: Instant,
     ) {
+        self.handle_extended_input(input, v1::ReportExtension::default(), is_pod_running, now);
+    }
+
+    /// The same, with the extension of a heartbeat.
+    pub fn handle_extended_input(
+        &mut self,
+        input: Input,
+        extension: v1::ReportExtension,
+        is_pod_running: impl Fn(&str) -> bool,
+        now: Instant,
+    ) {
         match input {
             Input::Opened { stream, hello } => self.handle_opened(stream, hello, now),
             Input::Heartbeat {
                 node,
                 stream,
                 report,
-                extension,
                 is_renewed,
             } => {
                 let is_current = self
@@ -287,6 +302,7 @@ impl Coordinator {
     pub fn read_ledger(&mut self, ledger: &Ledger) {
         let floating = ledger.list_floating_ips();
         self.placements = Placements::with_floating_ips(ledger, self.cluster.as_ref(), &floating);
+        self.sessions.read_floating_settings(ledger);
         self.read_targets = build_floating_targets(&floating);
         self.ledger_copy = LedgerCopy::JustRead;
     }

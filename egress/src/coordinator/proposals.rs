@@ -57,7 +57,7 @@ impl Coordinator {
             return;
         }
         let liveness = self.desired_liveness(now);
-        let sessions = self.sessions.prepare_proposal(&self.placements);
+        let sessions = self.sessions.prepare_proposal();
         if std::mem::replace(&mut self.liveness, liveness) != liveness || !sessions.is_empty() {
             self.propose_action(
                 Rows::Sessions,

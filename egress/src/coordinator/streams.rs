@@ -204,7 +204,7 @@ impl Coordinator {
         let has_new_health = self.record_health(node, &mut report, now);
 
         // A leader of an earlier release, which may still be elected, would not wait for the lease.
-        if !self.placements.has_long_leases {
+        if !self.sessions.has_long_leases {
             extension.long_lease_ips.clear();
         }
         if self
@@ -364,6 +364,7 @@ impl Coordinator {
     }
 
     pub(super) fn send_due_orders(&mut self, now: Instant) {
+        self.order_extensions.clear();
         self.due.append(&mut self.sessions.pending_orders);
         if self.states.is_initialized() {
             self.has_changed |= self.routes.assign_sources();
@@ -376,9 +377,13 @@ impl Coordinator {
                 self.close_stream(&node);
             } else if let Some(stream) = self.streams.get(&node).map(|open| open.id) {
                 let order = self.build_order(&node, now);
+                if let Some(order) = &order {
+                    self.order_extensions
+                        .insert(stream, self.build_extension(&node, order));
+                }
                 let delegation = self.update_delegation(&node, order.as_ref(), now);
                 let outputs = order
-                    .map(|order| self.extend_order(&node, order))
+                    .map(|order| StreamOutput::Order(Box::new(order)))
                     .into_iter()
                     .chain(delegation);
                 self.outputs
@@ -409,14 +414,21 @@ impl Coordinator {
         Some(StreamOutput::Delegate { until, number })
     }
 
-    /// Adds the fields that a `NodeOrder` has no room for.
-    fn extend_order(&self, node: &Name, order: v1::NodeOrder) -> StreamOutput {
+    /// The extension that belongs to an output of the last turn. Only an order has one.
+    pub fn take_extension(&mut self, output: &Output) -> v1::OrderExtension {
+        let Output::Stream(stream, StreamOutput::Order(_)) = output else {
+            return v1::OrderExtension::default();
+        };
+        self.order_extensions.remove(stream).unwrap_or_default()
+    }
+
+    fn build_extension(&self, node: &Name, order: &v1::NodeOrder) -> v1::OrderExtension {
         let mut extension = v1::OrderExtension::default();
         if order.assignments.is_some() {
             let permitted = self.sessions.agents[node].long_lease.list_permitted();
             extension.long_lease_ips = permitted.map(|address| address.to_string()).collect();
         }
-        StreamOutput::Order(Box::new(order), extension)
+        extension
     }
 
     fn build_order(&mut self, node: &Name, now: Instant) -> Option<v1::NodeOrder> {

@@ -97,7 +97,6 @@ fn check_floating_host<'a>(
 impl Sessions {
     /// Assigns the egress IPs to the agents. Returns the state of each.
     pub fn assign_ips(&mut self, placements: &Placements, now: Instant) -> Vec<AddressState> {
-        self.floating_ranges.extend(&placements.floating_ranges);
         let holders = self.list_holders();
         self.begin_moves(placements, &holders, now);
 

@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Instant;
 
-use holdfast_statemachine::Name;
+use holdfast_statemachine::rules::leases_floating_ips_longer;
 use holdfast_statemachine::session::Session;
+use holdfast_statemachine::{Ledger, Name};
 use tracing::info;
 
 use super::Sessions;
@@ -34,6 +35,19 @@ impl Sessions {
             // A previous leader has already ended the session that renewed it.
             if !agent.owns_long_lease() {
                 agent.long_lease.end_renewals(renewed);
+            }
+        }
+    }
+
+    /// Follows the cluster version, and the pools that opt into floating IPs.
+    pub fn read_floating_settings(&mut self, ledger: &Ledger) {
+        let tables = ledger.tables();
+        self.has_long_leases = leases_floating_ips_longer(tables.clock().rules);
+
+        for (pool, row) in tables.pools() {
+            if ledger.is_floating_pool(pool) {
+                let bounds = row.ranges.iter().map(|range| (range.first(), range.last()));
+                self.floating_ranges.extend(bounds);
             }
         }
     }
@@ -114,7 +128,7 @@ impl Sessions {
         let may_have_floated = self
             .floating_ranges
             .iter()
-            .any(|range| range.contains(&item.address));
+            .any(|(first, last)| (*first..=*last).contains(&item.address));
         if !may_have_floated || self.kept_ips.contains(&item.address) {
             return None;
         }

@@ -40,6 +40,8 @@ struct Leader {
     renewer: Renewer,
     last_turn: Instant,
     inputs: VecDeque<Input>,
+    /// One for each heartbeat in `inputs`.
+    extensions: VecDeque<v1::ReportExtension>,
     proposals: VecDeque<(Instant, (Rows, Action))>,
     listed_pods: Option<BTreeMap<IpAddr, PodAddress>>,
     closed_streams: BTreeSet<u64>,
@@ -88,21 +90,18 @@ impl Leader {
                 Request::Hello(hello) => Input::Opened { stream, hello },
                 Request::Close => Input::Closed { node, stream },
                 Request::Heartbeat(report, extension) => {
+                    self.extensions.push_back(extension);
                     let renewal = self.renewer.begin_renewal(stream, &report, now);
                     if let Some(grant) = renewal.and_then(|it| {
                         self.renewer
                             .finish_renewal(it, is_leader, self.last_turn, now)
                     }) {
-                        network.send_response(
-                            stream,
-                            StreamOutput::Order(Box::new(grant), v1::OrderExtension::default()),
-                        );
+                        network.send_response(stream, StreamOutput::Order(Box::new(grant)));
                     }
                     Input::Heartbeat {
                         node,
                         stream,
                         report,
-                        extension,
                         is_renewed: renewal.is_some(),
                     }
                 }
@@ -152,9 +151,17 @@ impl Leader {
                 .iter()
                 .any(|it| *it.name == *uid && it.is_pod_running())
         };
-        self.inputs
-            .drain(..)
-            .for_each(|input| self.coordinator.handle_input(input, is_pod_running, now));
+        for input in self.inputs.drain(..) {
+            let extension = self
+                .extensions
+                .pop_front_if(|_| matches!(input, Input::Heartbeat { .. }));
+            self.coordinator.handle_extended_input(
+                input,
+                extension.unwrap_or_default(),
+                is_pod_running,
+                now,
+            );
+        }
         if let Some(ledger) = ledger.filter(|_| self.coordinator.needs_ledger()) {
             self.coordinator.read_ledger(ledger);
         }
@@ -167,12 +174,13 @@ impl Leader {
             wall_clock: network.wall_clock(),
             lag: Duration::ZERO,
         }) {
+            let extension = self.coordinator.take_extension(&output);
             if let Output::Stream(id, output) = output {
                 if matches!(output, StreamOutput::Close) {
                     self.closed_streams.insert(id);
                 }
                 self.renewer.handle_output(id, &output);
-                network.send_response(id, output);
+                network.send_extended(id, output, extension);
             } else {
                 others.push(output);
             }
@@ -406,6 +414,7 @@ impl Controller {
                 inputs,
                 proposals,
                 listed_pods,
+                extensions: VecDeque::new(),
                 closed_streams: BTreeSet::new(),
             });
             // A new leader has to list the Pods.

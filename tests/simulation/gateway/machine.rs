@@ -299,7 +299,9 @@ impl Machine {
                 .iter_mut()
                 .filter(|(_, it)| it.machine == self.number && it.is_open_at_agent);
             let mut own = own.filter(|(_, it)| Some(it.term) != unreachable);
-            match own.find_map(|(id, it)| Some((*id, pop_due(&mut it.responses, network.now)?)))? {
+            let (id, (response, extension)) =
+                own.find_map(|(id, it)| Some((*id, pop_due(&mut it.responses, network.now)?)))?;
+            match (id, response) {
                 (id, StreamOutput::Welcome(mut welcome)) => {
                     welcome.hand_over_max = self
                         .hand_over_max
@@ -311,7 +313,7 @@ impl Machine {
                         .for_each(|it| network.send_request(it, Request::Close));
                     return Some(Stimulus::Welcome(welcome));
                 }
-                (_, StreamOutput::Order(order, extension)) => {
+                (_, StreamOutput::Order(order)) => {
                     return Some(Stimulus::Order(order, extension));
                 }
                 (id, end @ (StreamOutput::Refuse(_) | StreamOutput::Close)) => {
