@@ -217,7 +217,7 @@ impl Machine {
         floating.has_long_restart_lease =
             floating.has_long_lease && self.floating_lease == FloatingLease::Long;
 
-        let process = Process::start(
+        let process = Process::start_with_floating_options(
             &self.name,
             options,
             floating,
@@ -314,7 +314,8 @@ impl Machine {
                     return Some(Stimulus::Welcome(welcome));
                 }
                 (_, StreamOutput::Order(order)) => {
-                    return Some(Stimulus::Order(order, extension));
+                    self.process.as_mut()?.extend_next_order(extension);
+                    return Some(Stimulus::Order(order));
                 }
                 (id, end @ (StreamOutput::Refuse(_) | StreamOutput::Close)) => {
                     let pause = if matches!(end, StreamOutput::Close) {
@@ -339,7 +340,7 @@ impl Machine {
         let Some(process) = &mut self.process else {
             return;
         };
-        if let Stimulus::Order(order, _) = &mut stimulus
+        if let Stimulus::Order(order) = &mut stimulus
             && release < Release::Current
         {
             order
@@ -352,9 +353,12 @@ impl Machine {
                 .for_each(|it| it.awaited_hand_overs.clear());
         }
 
-        for effect in process.handle_stimulus(stimulus, &mut self.boot, network.now) {
+        let effects = process.handle_stimulus(stimulus, &mut self.boot, network.now);
+        let mut extensions = process.take_report_extensions().into_iter();
+        for effect in effects {
             match effect {
-                Effect::Heartbeat(mut report, extension) => {
+                Effect::Heartbeat(mut report) => {
+                    let extension = extensions.next().expect("each heartbeat has one");
                     if let Some(health) = &mut report.health
                         && self.has_fault(NodeFault::PoolUnserved)
                     {

@@ -34,7 +34,7 @@ pub struct Boot {
 /// An event from outside the process.
 pub enum Stimulus {
     Welcome(v1::Welcome),
-    Order(Box<v1::NodeOrder>, v1::OrderExtension),
+    Order(Box<v1::NodeOrder>),
     StreamEnded,
     Peer(PeerMessage),
     Terminate,
@@ -46,7 +46,7 @@ pub enum Stimulus {
 
 /// An output of the process.
 pub enum Effect {
-    Heartbeat(Box<v1::NodeReport>, v1::ReportExtension),
+    Heartbeat(Box<v1::NodeReport>),
     CloseStream,
     Peer(String, PeerMessage),
     Exit,
@@ -60,10 +60,23 @@ pub struct Process {
     is_plane_stalled: bool,
     restart_lease: Duration,
     transactions: VecDeque<DesiredFence>,
+    order_extension: v1::OrderExtension,
+    report_extensions: Vec<v1::ReportExtension>,
 }
 
 impl Process {
     pub fn start(
+        node: &str,
+        options: GatewayOptions,
+        boot: &Boot,
+        seed: [u8; 32],
+        now: Instant,
+    ) -> io::Result<Process> {
+        let floating = FloatingOptions::default();
+        Process::start_with_floating_options(node, options, floating, boot, seed, now)
+    }
+
+    pub fn start_with_floating_options(
         node: &str,
         options: GatewayOptions,
         floating: FloatingOptions,
@@ -100,7 +113,19 @@ impl Process {
                 now,
             ),
             transactions: VecDeque::new(),
+            order_extension: v1::OrderExtension::default(),
+            report_extensions: Vec::new(),
         })
+    }
+
+    /// Sets the extension of the next [`Stimulus::Order`].
+    pub fn extend_next_order(&mut self, extension: v1::OrderExtension) {
+        self.order_extension = extension;
+    }
+
+    /// The extension of each [`Effect::Heartbeat`] of the last stimulus.
+    pub fn take_report_extensions(&mut self) -> Vec<v1::ReportExtension> {
+        std::mem::take(&mut self.report_extensions)
     }
 
     pub fn has_transaction(&self) -> bool {
@@ -132,13 +157,16 @@ impl Process {
         boot: &mut Boot,
         now: Instant,
     ) -> Vec<Effect> {
+        self.report_extensions.clear();
+
         let mut effects = Vec::new();
         let mut next = self.convert_stimulus(stimulus, boot);
         while let Some(input) = next.take() {
             for output in self.session.handle_input(input, now) {
                 match output {
                     Output::Heartbeat(report, extension) => {
-                        effects.push(Effect::Heartbeat(report, extension));
+                        effects.push(Effect::Heartbeat(report));
+                        self.report_extensions.push(extension);
                     }
                     Output::StreamTimedOut => effects.push(Effect::CloseStream),
                     Output::Peer(node, message) => effects.push(Effect::Peer(node, message)),
@@ -178,7 +206,9 @@ impl Process {
                     .cloned()
                     .collect(),
             ),
-            Stimulus::Order(order, extension) => Input::Order(order, extension),
+            Stimulus::Order(order) => {
+                Input::Order(order, std::mem::take(&mut self.order_extension))
+            }
             Stimulus::StreamEnded => Input::StreamEnded,
             Stimulus::Peer(message) => Input::Peer(message),
             Stimulus::Terminate => Input::Stop(self.restart_lease),
