@@ -1,7 +1,8 @@
 //! Runs the planner against a model of Kubernetes, in generated orders of events.
 //!
 //! Nodes are drained, lose power, are deleted and return. Each controller acts after a random
-//! delay, the leader changes, and a plan may end after any of its steps.
+//! delay, the leader changes, and a plan may end after any of its steps. Users delete PVCs and
+//! change the template, and volumes attach slowly.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,8 +14,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
+use super::label::REPAIR_LABEL;
 use super::pacing::Pacing;
-use super::plan::{Member, Plan, REPAIR_LABEL, Step, plan_repair};
+use super::plan::{DELETIONS_MAX, Member, Plan, Step, plan_repair};
 use super::snapshot::{Snapshot, find_named};
 use super::tests::{parse, term};
 use super::volume::{HOSTNAME_LABEL, RETAIN, find_claim_uid, is_retained};
@@ -30,6 +32,36 @@ enum Storage {
     Local,
     Static,
     Provisioned,
+    /// Provisioned, and usable on every Node.
+    Network,
+}
+
+/// What a new PVC asks for.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct Template {
+    class: &'static str,
+    gibibytes: u8,
+}
+
+impl Template {
+    fn format_size(self) -> serde_json::Value {
+        json!({"storage": format!("{}Gi", self.gibibytes)})
+    }
+
+    fn has_room_on(self, volume: &PersistentVolume) -> bool {
+        let capacity = volume.spec.as_ref().unwrap().capacity.as_ref().unwrap();
+        capacity["storage"]
+            .0
+            .trim_end_matches("Gi")
+            .parse::<u8>()
+            .unwrap()
+            >= self.gibibytes
+    }
+
+    fn fits(self, volume: &PersistentVolume) -> bool {
+        let class = volume.spec.as_ref().unwrap().storage_class_name.as_deref();
+        self.has_room_on(volume) && class.unwrap_or_default() == self.class
+    }
 }
 
 #[derive(Debug, Default)]
@@ -43,12 +75,15 @@ struct Machine {
 #[derive(Debug, Default)]
 struct Claim {
     uid: String,
+    template: Template,
     volume: Option<String>,
     is_terminating: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Pod {
+    uid: u64,
+    attached_at: u64,
     node: Option<usize>,
     is_running: bool,
     is_terminating: bool,
@@ -63,6 +98,8 @@ struct Replica {
     claim: Option<Claim>,
     answered_at: u64,
     silent_at: u64,
+    /// The PVCs that self-repair has deleted since the replica was ready.
+    deletions: u8,
 }
 
 struct Cluster {
@@ -74,14 +111,19 @@ struct Cluster {
     machines: Vec<Machine>,
     replicas: [Replica; 3],
     volumes: BTreeMap<String, PersistentVolume>,
-    pacing: Pacing,
+    template: Template,
+    attach_time: u64,
+    is_provisioner_down: bool,
+    pacing: [Pacing; 3],
+    plans: [usize; 3],
+    obstacle: String,
     is_leader_stable: bool,
     log: Vec<String>,
 }
 
-fn node_of(volume: &PersistentVolume) -> usize {
-    let pin = super::volume::find_node_pin(volume, &parse(json!({}))).unwrap();
-    pin.node[1..].parse().unwrap()
+fn node_of(volume: &PersistentVolume) -> Option<usize> {
+    let pin = super::volume::find_node_pin(volume, &parse(json!({})))?;
+    pin.node[1..].parse().ok()
 }
 
 fn spec_of<'a>(
@@ -94,6 +136,10 @@ fn spec_of<'a>(
 impl Cluster {
     fn start(seed: usize, spares: usize) -> Cluster {
         let storage = [Storage::Local, Storage::Static, Storage::Provisioned][seed % 3];
+        Cluster::start_on(storage, seed, spares)
+    }
+
+    fn start_on(storage: Storage, seed: usize, spares: usize) -> Cluster {
         let mut cluster = Cluster {
             storage,
             policy: if storage == Storage::Local || seed.is_multiple_of(2) {
@@ -107,40 +153,50 @@ impl Cluster {
             machines: (0..3 + spares).map(|_| Machine::default()).collect(),
             replicas: Default::default(),
             volumes: BTreeMap::new(),
-            pacing: Pacing::default(),
+            template: Template {
+                class: if storage == Storage::Local {
+                    ""
+                } else {
+                    "disks"
+                },
+                gibibytes: 4,
+            },
+            attach_time: 0,
+            is_provisioner_down: false,
+            pacing: Default::default(),
+            plans: [0; 3],
+            obstacle: String::new(),
             is_leader_stable: true,
             log: vec![format!("seed {seed}, {storage:?}")],
         };
 
         for ordinal in 0..3 {
             let name = format!("ns-data-holdfast-{ordinal}");
-            cluster.add_volume(&name, ordinal);
+            cluster.add_volume(&name, ordinal, cluster.template);
             cluster.create_pod(ordinal);
             cluster.bind(ordinal, &name);
             cluster.replicas[ordinal].data = cluster.directory_of(&name);
             cluster.replicas[ordinal].id = 1;
         }
         for spare in (3..3 + spares).filter(|_| storage == Storage::Static) {
-            cluster.add_volume(&format!("spare-{spare}"), spare);
+            cluster.add_volume(&format!("spare-{spare}"), spare, cluster.template);
         }
         cluster.expect_ready_within(60);
         cluster
     }
 
-    fn class(&self) -> &'static str {
-        if self.storage == Storage::Local {
-            ""
-        } else {
-            "disks"
-        }
+    fn has_provisioner(&self) -> bool {
+        matches!(self.storage, Storage::Provisioned | Storage::Network)
     }
 
-    fn add_volume(&mut self, name: &str, node: usize) {
+    fn add_volume(&mut self, name: &str, node: usize, template: Template) {
         let terms = [term(HOSTNAME_LABEL, &[&format!("n{node}")])];
+        let affinity = json!({"required": {"nodeSelectorTerms": terms}});
         let spec = json!({
-            "storageClassName": self.class(),
+            "storageClassName": template.class,
+            "capacity": template.format_size(),
             "persistentVolumeReclaimPolicy": self.policy,
-            "nodeAffinity": {"required": {"nodeSelectorTerms": terms}},
+            "nodeAffinity": (self.storage != Storage::Network).then_some(affinity),
         });
         self.volumes.insert(
             name.to_owned(),
@@ -150,7 +206,7 @@ impl Cluster {
 
     fn directory_of(&self, volume: &str) -> String {
         if self.storage == Storage::Local {
-            node_of(&self.volumes[volume]).to_string()
+            node_of(&self.volumes[volume]).unwrap().to_string()
         } else {
             volume.to_owned()
         }
@@ -192,17 +248,21 @@ impl Cluster {
     /// The StatefulSet controller.
     fn create_pod(&mut self, ordinal: usize) {
         let replica = &mut self.replicas[ordinal];
-        let uid = format!("{ordinal}-{}", self.now);
+        let uid = format!("{ordinal}-{:031}", self.now);
         if replica.pod.is_none()
             && !replica
                 .claim
                 .get_or_insert(Claim {
                     uid,
+                    template: self.template,
                     ..Claim::default()
                 })
                 .is_terminating
         {
-            replica.pod = Some(Pod::default());
+            replica.pod = Some(Pod {
+                uid: self.random.random(),
+                ..Pod::default()
+            });
         }
     }
 
@@ -214,10 +274,11 @@ impl Cluster {
             .claim
             .take_if(|claim| claim.is_terminating && !is_used)
             .and_then(|claim| claim.volume);
-        let is_unbound = replica
+        let unbound = replica
             .claim
             .as_ref()
-            .is_some_and(|claim| claim.volume.is_none());
+            .filter(|claim| claim.volume.is_none());
+        let wanted = unbound.map(|claim| claim.template);
         if let Some(volume) = released {
             self.check(is_retained(&self.volumes[&volume]), "a volume is erased");
         }
@@ -227,7 +288,10 @@ impl Cluster {
             let reference = volume.spec.as_ref().unwrap().claim_ref.as_ref();
             reference.is_some_and(|claim| claim.name == name) && find_claim_uid(volume).is_none()
         });
-        if let Some(volume) = reserved.filter(|_| is_unbound) {
+        // Kubernetes ignores the class of a reserved volume.
+        if let Some(volume) = reserved
+            && wanted.is_some_and(|wanted| wanted.has_room_on(volume))
+        {
             self.bind(ordinal, &volume.name_any());
         }
     }
@@ -249,14 +313,16 @@ impl Cluster {
             return None;
         }
 
-        let mut here = self
+        let here = self
             .volumes
             .values()
-            .filter(|volume| node_of(volume) == node);
+            .filter(|volume| node_of(volume).is_none_or(|only| only == node));
         match &claim.volume {
             Some(bound) => here.map(ResourceExt::name_any).find(|name| name == bound),
-            None if self.storage == Storage::Provisioned => Some(format!("pvc-{}", claim.uid)),
+            None if self.is_provisioner_down => None,
+            None if self.has_provisioner() => Some(format!("pvc-{}", claim.uid)),
             None => here
+                .filter(|volume| claim.template.fits(volume))
                 .find(|volume| volume.spec.as_ref().unwrap().claim_ref.is_none())
                 .map(ResourceExt::name_any),
         }
@@ -270,12 +336,16 @@ impl Cluster {
         {
             return;
         }
+        // The binder asks the provisioner only if no volume is reserved for the PVC.
+        if self.has_provisioner() {
+            self.sync_claim(ordinal);
+        }
         let choices = (0..self.machines.len())
             .filter_map(|node| Some((node, self.find_volume_on(ordinal, node)?)));
         let count_volumes = |node| {
             self.volumes
                 .values()
-                .filter(|volume| node_of(volume) == node)
+                .filter(|volume| node_of(volume) == Some(node))
                 .count()
         };
         let Some((node, volume)) = choices.min_by_key(|(node, _)| count_volumes(*node)) else {
@@ -283,10 +353,13 @@ impl Cluster {
         };
 
         if !self.volumes.contains_key(&volume) {
-            self.add_volume(&volume, node);
+            let template = self.replicas[ordinal].claim.as_ref().unwrap().template;
+            self.add_volume(&volume, node, template);
         }
         self.bind(ordinal, &volume);
-        self.replicas[ordinal].pod.as_mut().unwrap().node = Some(node);
+        let pod = self.replicas[ordinal].pod.as_mut().unwrap();
+        pod.node = Some(node);
+        pod.attached_at = self.now + self.attach_time;
     }
 
     /// The kubelet, and the collector of Pods whose Node is gone.
@@ -297,7 +370,7 @@ impl Cluster {
             return;
         };
 
-        pod.is_running = !machine.is_off && !machine.lacks_image;
+        pod.is_running = !machine.is_off && !machine.lacks_image && self.now >= pod.attached_at;
         let is_collected = machine
             .deleted_at
             .is_some_and(|at| self.now >= at + POD_COLLECTION);
@@ -338,29 +411,38 @@ impl Cluster {
         let provisioner = json!({"volume.kubernetes.io/storage-provisioner": "any"});
         for (ordinal, replica) in self.replicas.iter().enumerate() {
             objects.pods.extend(replica.pod.map(|pod| {
+                let mut status = condition(self.is_ready(ordinal));
+                if self.now < pod.attached_at {
+                    status["containerStatuses"] =
+                        json!([{"state": {"waiting": {"reason": "ContainerCreating"}}}]);
+                }
                 parse(json!({
                     "metadata": {
                         "name": format!("holdfast-{ordinal}"),
+                        "uid": format!("{:032x}", pod.uid),
                         "deletionTimestamp": pod.is_terminating.then_some(TIME),
                     },
                     "spec": {"containers": [], "nodeName": pod.node.map(|node| format!("n{node}"))},
-                    "status": condition(self.is_ready(ordinal)),
+                    "status": status,
                 }))
             }));
-            objects.claims.extend(replica.claim.as_ref().map(|claim| parse(json!({
-                "metadata": {
-                    "namespace": "ns",
-                    "name": format!("data-holdfast-{ordinal}"),
-                    "uid": claim.uid,
-                    "deletionTimestamp": claim.is_terminating.then_some(TIME),
-                    "annotations": (self.storage == Storage::Provisioned).then_some(&provisioner),
-                },
-                "spec": {
-                    "volumeName": claim.volume,
-                    "storageClassName": self.class(),
-                    "selector": (self.storage == Storage::Local).then(|| json!({})),
-                },
-            }))));
+            objects.claims.extend(replica.claim.as_ref().map(|claim| {
+                parse(json!({
+                    "metadata": {
+                        "namespace": "ns",
+                        "name": format!("data-holdfast-{ordinal}"),
+                        "uid": claim.uid,
+                        "deletionTimestamp": claim.is_terminating.then_some(TIME),
+                        "annotations": self.has_provisioner().then_some(&provisioner),
+                    },
+                    "spec": {
+                        "volumeName": claim.volume,
+                        "storageClassName": claim.template.class,
+                        "resources": {"requests": claim.template.format_size()},
+                        "selector": (self.storage == Storage::Local).then(|| json!({})),
+                    },
+                }))
+            }));
         }
         objects
     }
@@ -368,6 +450,11 @@ impl Cluster {
     fn take_step(&mut self, ordinal: usize, step: Step) {
         match step {
             Step::Retain { volume, label } => {
+                let label = label.map(|label| label.to_string());
+                self.check(
+                    label.iter().all(|label| label.len() <= 63),
+                    "a label is too long",
+                );
                 spec_of(&mut self.volumes, &volume).persistent_volume_reclaim_policy =
                     Some(RETAIN.to_owned());
                 let labels = self.volumes.get_mut(&volume).unwrap().labels_mut();
@@ -382,6 +469,7 @@ impl Cluster {
                     .uid = None;
             }
             Step::CreateVolume(volume) => drop(self.volumes.insert(volume.name_any(), *volume)),
+            Step::CheckClaimDeletion => {}
             Step::DeletePod => {
                 self.check(!self.is_ready(ordinal), "a ready Pod is deleted");
                 self.delete_pod(ordinal);
@@ -391,6 +479,11 @@ impl Cluster {
                 let is_used =
                     scheduled.is_some_and(|pod| !pod.is_terminating || self.has_own_data(ordinal));
                 self.check(!is_used, "a PVC is deleted under its Pod");
+                self.replicas[ordinal].deletions += 1;
+                self.check(
+                    self.replicas[ordinal].deletions <= DELETIONS_MAX,
+                    "the budget is exceeded",
+                );
                 self.replicas[ordinal]
                     .claim
                     .as_mut()
@@ -402,6 +495,10 @@ impl Cluster {
 
     /// The replicas: one round for members, and one for volumes.
     fn repair(&mut self, ordinal: usize) {
+        if self.is_ready(ordinal) {
+            self.replicas[ordinal].deletions = 0;
+        }
+
         let has_leader = self.count_ready() >= 2;
         let directory = self.mounted_directory(ordinal);
         let replica = &mut self.replicas[ordinal];
@@ -427,12 +524,22 @@ impl Cluster {
         let Some(pod) = find_named(&objects.pods, &member.name) else {
             return;
         };
+        let now = self.start + Duration::from_secs(self.now);
+        let data_node = self.pacing[ordinal]
+            .data_node
+            .as_ref()
+            .and_then(|name| find_named(&objects.nodes, name));
+        if !self.pacing[ordinal].try_begin_plan(&member, pod, &objects.claims, data_node, now) {
+            return;
+        }
+
+        self.pacing[ordinal].data_node = objects.find_data_node(pod);
         let plan = plan_repair(&member, pod, &objects);
-        let is_due = self.pacing.is_due(
-            &member.name,
-            &plan,
-            self.start + Duration::from_secs(self.now),
-        );
+        self.plans[ordinal] += 1;
+        if let Plan::Blocked(obstacle) = &plan {
+            self.obstacle.clone_from(obstacle);
+        }
+        let is_due = self.pacing[ordinal].is_due(&plan, now);
         let (true, Plan::Act { steps, note, .. }) = (is_due, plan) else {
             return;
         };
@@ -443,11 +550,12 @@ impl Cluster {
             .take_while(|step| has_leader || !step.needs_leader())
         {
             if !self.is_leader_stable && self.random.random_bool(0.15) {
-                self.pacing = Pacing::default();
+                self.pacing = Default::default();
                 return;
             }
             self.take_step(ordinal, step);
         }
+        self.pacing[ordinal] = Pacing::default();
     }
 
     fn pass(&mut self, seconds: u64) {
@@ -495,6 +603,30 @@ impl Cluster {
             self.now, self.machines[node]
         ));
         node
+    }
+
+    /// A user deletes a replica's PVC, and later its Pod.
+    fn replace_by_hand(&mut self, ordinal: usize) {
+        self.replicas[ordinal]
+            .claim
+            .as_mut()
+            .unwrap()
+            .is_terminating = true;
+        let delay = self.random.random_range(TICK..30);
+        self.pass(delay);
+
+        self.delete_pod(ordinal);
+        self.sync_pod(ordinal);
+        self.sync_claim(ordinal);
+    }
+
+    /// Changes nothing, the size, or the class.
+    fn change_template(&mut self, choice: usize) {
+        match choice % 3 {
+            1 => self.template.gibibytes += 4,
+            2 if self.storage != Storage::Local => self.template.class = "faster",
+            _ => {}
+        }
     }
 
     fn restart_all_pods(&mut self) {
@@ -574,6 +706,13 @@ fn a_claim_stays_while_there_is_no_replacement() {
         cluster.delete_node(0);
         cluster.pass(200);
         cluster.check(cluster.has_own_data(0), "the PVC was given up");
+
+        cluster.plans[0] = 0;
+        cluster.pass(60);
+        cluster.check(
+            cluster.plans[0] == 2,
+            "the repair does not back off to 30 s",
+        );
     }
 }
 
@@ -592,9 +731,9 @@ fn unprovisioned_volumes_of_terminating_claims_are_bound_again_without_a_quorum(
 }
 
 #[test]
-fn a_replica_with_a_terminating_claim_does_not_stay_on_an_unusable_node() {
+fn a_local_volume_on_an_unusable_node_is_undone_whoever_has_deleted_the_claim() {
     for seed in 0..6 {
-        let mut cluster = Cluster::start(seed, 1);
+        let mut cluster = Cluster::start_on(Storage::Local, seed, 1);
         cluster.machines[3].lacks_image = true;
         cluster.replicas[0].claim.as_mut().unwrap().is_terminating = true;
         cluster.pass(10);
@@ -603,5 +742,110 @@ fn a_replica_with_a_terminating_claim_does_not_stay_on_an_unusable_node() {
         cluster.pass(80);
         cluster.machines[node] = Machine::default();
         cluster.expect_ready_within(60);
+    }
+}
+
+#[test]
+fn a_replacement_by_hand_makes_one_volume_and_is_not_undone() {
+    for seed in 0..choose_size(12, 48) {
+        let storage = [
+            Storage::Network,
+            Storage::Provisioned,
+            Storage::Static,
+            Storage::Local,
+        ][seed % 4];
+        let mut cluster = Cluster::start_on(storage, seed, 1);
+        let before = cluster.replicas[0].data.clone();
+        let count = cluster.volumes.len();
+
+        cluster.attach_time = cluster.random.random_range(20..120);
+        cluster.change_template(seed);
+        if storage == Storage::Static {
+            cluster.add_volume("prepared", 3, cluster.template);
+        }
+        cluster.replace_by_hand(0);
+        cluster.expect_ready_within(cluster.attach_time + 60);
+
+        let has_moved = cluster.replicas[0].data != before;
+        cluster.check(
+            has_moved == (storage != Storage::Local),
+            "it is on the wrong data",
+        );
+        cluster.check(cluster.volumes.len() == count + 1, "too many volumes");
+    }
+}
+
+#[test]
+fn a_kept_volume_returns_only_to_a_claim_that_it_fits() {
+    for seed in 0..choose_size(6, 12) {
+        let mut cluster = Cluster::start_on([Storage::Network, Storage::Static][seed % 2], seed, 0);
+        let before = cluster.template;
+        cluster.is_provisioner_down = true;
+        cluster.change_template(seed);
+
+        cluster.replace_by_hand(0);
+        cluster.pass(360);
+        cluster.check(
+            cluster.has_own_data(0) == (cluster.template == before),
+            "it is on the wrong data",
+        );
+    }
+}
+
+#[test]
+fn a_repair_stops_when_its_budget_is_spent_and_the_next_has_a_new_one() {
+    for seed in 0..choose_size(2, 6) {
+        let mut cluster = Cluster::start_on(Storage::Provisioned, seed, 8);
+        cluster.is_provisioner_down = seed % 2 == 1;
+        cluster.is_leader_stable = false;
+        for spare in &mut cluster.machines[3..] {
+            spare.lacks_image = true;
+        }
+
+        let node = cluster.delete_node(0);
+        while !cluster.obstacle.contains("self-repair has stopped") {
+            cluster.check(cluster.now < 10_000, "the repair does not stop");
+            cluster.pass(TICK);
+        }
+        cluster.pacing = Default::default();
+        cluster.pass(320);
+        cluster.check(
+            cluster.volumes.len() < 3 + usize::from(DELETIONS_MAX),
+            "too many volumes",
+        );
+
+        cluster.is_leader_stable = true;
+        cluster.machines[node] = Machine::default();
+        cluster.expect_ready_within(60);
+
+        cluster.is_provisioner_down = false;
+        cluster.machines.fill_with(Machine::default);
+        cluster.delete_node(0);
+        cluster.expect_ready_within(120);
+    }
+}
+
+#[test]
+fn a_node_that_comes_and_goes_makes_few_volumes_whatever_the_template() {
+    for seed in 0..choose_size(3, 18) {
+        let mut cluster = Cluster::start(seed + 2, 2);
+        let count = cluster.volumes.len();
+        cluster.attach_time = 10_000;
+        cluster.is_leader_stable = cluster.random.random();
+        cluster.change_template(seed / 3);
+
+        let node = cluster.delete_node(0);
+        for _ in 0..6 {
+            cluster.pass(90);
+            cluster.machines[node] = Machine::default();
+            let presence = cluster.random.random_range(30..60);
+            cluster.pass(presence);
+            cluster.machines[node].is_off = true;
+            cluster.machines[node].deleted_at = Some(cluster.now);
+        }
+        cluster.check(
+            cluster.volumes.len() <= count + usize::from(DELETIONS_MAX),
+            "too many volumes",
+        );
     }
 }

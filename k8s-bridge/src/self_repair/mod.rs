@@ -5,14 +5,16 @@
 //! |---|---|
 //! | `node_selector` | matches node affinities |
 //! | `volume` | the replicas' volumes, and their Nodes |
+//! | `label` | a repair's state and budget, on its volumes |
 //! | `placement` | chooses a free Node |
 //! | `snapshot` | the objects that a plan depends on |
 //! | `plan` | decides the next steps |
-//! | `pacing` | holds them back until their reason has lasted |
+//! | `pacing` | holds them back until their reason has lasted, and backs off |
 //! | `objects` | reads the objects, and takes a step |
 
 #[cfg(test)]
 mod generated_tests;
+mod label;
 mod node_selector;
 mod objects;
 mod pacing;
@@ -30,7 +32,7 @@ use futures::future::BoxFuture;
 use holdfast_k8s_client::RequestError;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_preflight::check_claim;
-use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolumeClaim, Pod};
 use kube::{Client, ResourceExt};
 use tracing::{debug, info, warn};
 
@@ -58,7 +60,9 @@ const REPEAT_INTERVAL: Duration = Duration::from_mins(30);
 pub struct VolumeRepair {
     client: Client,
     objects: ReplicaObjects,
-    pacing: Pacing,
+    pacing: BTreeMap<String, Pacing>,
+    /// The members' PVCs at the last check.
+    claims: Vec<PersistentVolumeClaim>,
     next_claim_check: Instant,
     /// The members that were ready, with nothing to do, when this leader last looked.
     settled: BTreeSet<String>,
@@ -75,7 +79,8 @@ impl VolumeRepair {
         VolumeRepair {
             objects: ReplicaObjects::new(client.clone()),
             client,
-            pacing: Pacing::default(),
+            pacing: BTreeMap::new(),
+            claims: Vec::new(),
             next_claim_check: Instant::now(),
             settled: BTreeSet::new(),
             warnings: Vec::new(),
@@ -140,7 +145,7 @@ impl VolumeRepair {
                 if member.is_unreachable || is_unsettled || with_bad_claim.contains(&member) {
                     self.repair_member(member, members, is_leader).await;
                 } else {
-                    self.pacing.reset(&member.name);
+                    self.pacing.remove(&member.name);
                 }
             }
         })
@@ -153,7 +158,7 @@ impl VolumeRepair {
 
     /// Updates the warnings, and returns the members whose PVCs are unbound or terminating.
     async fn check_claims<'a>(&mut self, members: &'a [Member]) -> Vec<&'a Member> {
-        let claims = match self.objects.read_claims(members).await {
+        self.claims = match self.objects.read_claims(members).await {
             Ok(claims) => claims,
             Err(error) => {
                 debug!(%error, "cannot read the replicas' PVCs");
@@ -161,13 +166,13 @@ impl VolumeRepair {
             }
         };
 
-        let findings = claims.iter().filter_map(check_claim);
+        let findings = self.claims.iter().filter_map(check_claim);
         self.warnings = findings
             .map(|finding| format!("{}; {}", finding.found, finding.todo.unwrap_or_default()))
             .collect();
 
         let has_bad_claim = |member: &&Member| {
-            find_named(&claims, &format_claim_name(&member.name)).is_some_and(|claim| {
+            find_named(&self.claims, &format_claim_name(&member.name)).is_some_and(|claim| {
                 bound_volume_name(claim).is_none() || claim.metadata.deletion_timestamp.is_some()
             })
         };
@@ -233,9 +238,26 @@ impl VolumeRepair {
         members: &[Member],
         is_leader: &(dyn Fn() -> bool + Sync),
     ) -> Result<Option<String>, RequestError> {
-        let objects = Box::pin(self.objects.read_snapshot(pod, members)).await?;
+        let pacing = self.pacing.entry(member.name.clone()).or_default();
+        let data_node = match &pacing.data_node {
+            Some(name) => self.objects.read_node(name).await?,
+            None => None,
+        };
+        if !pacing.try_begin_plan(
+            member,
+            pod,
+            &self.claims,
+            data_node.as_ref(),
+            Instant::now(),
+        ) {
+            return Ok(None);
+        }
+
+        let mut objects = Box::pin(self.objects.read_snapshot(pod, members)).await?;
+        pacing.data_node = objects.find_data_node(pod);
         let plan = plan_repair(member, pod, &objects);
-        let is_due = self.pacing.is_due(&member.name, &plan, Instant::now());
+        let is_due = pacing.is_due(&plan, Instant::now());
+        debug!(member = member.name, ?plan, is_due, "planned a repair");
 
         self.settled.remove(&member.name);
         let (steps, note) = match plan {
@@ -243,7 +265,11 @@ impl VolumeRepair {
             Plan::Act { .. } => return Ok(None),
             Plan::Blocked(obstacle) => return Ok(Some(obstacle)),
             Plan::Wait => {
-                if is_ready(pod) {
+                // A kept volume loses its label once the replica is ready with its next PVC.
+                let keeps_claim = objects
+                    .find_claim(pod)
+                    .is_none_or(|claim| claim.metadata.deletion_timestamp.is_none());
+                if is_ready(pod) && keeps_claim {
                     self.settled.insert(member.name.clone());
                 }
                 let since = self.unreachable_since.get(&member.name);
@@ -257,15 +283,17 @@ impl VolumeRepair {
             if step.needs_leader() && !is_leader() {
                 return Ok(None);
             }
-            self.objects.take_step(step, pod, &objects).await?;
+            self.objects.take_step(step, pod, &mut objects).await?;
         }
+        self.pacing.remove(&member.name);
 
         info!(
             member = member.name,
             step = note,
             "repairing a replica's volume"
         );
-        if !matches!(steps[..], [Step::DeletePod | Step::Retain { .. }]) {
+        let changes_volume = |step: &Step| !matches!(step, Step::DeletePod | Step::Retain { .. });
+        if steps.iter().any(changes_volume) {
             self.record_event(pod, EventReason::VolumeReplaced, &note)
                 .await;
         }

@@ -10,7 +10,8 @@ use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::plan::{Member, REPAIR_LABEL, Step};
+use super::label::{REPAIR_LABEL, Role, has_role};
+use super::plan::{Member, Step};
 use super::snapshot::{Snapshot, find_named, find_scheduled_node, format_claim_name, is_ready};
 use super::volume::{RETAIN, bound_volume_name, find_node_pin, was_bound_to};
 
@@ -47,6 +48,10 @@ impl ReplicaObjects {
         Ok(claims)
     }
 
+    pub(super) async fn read_node(&self, name: &str) -> Result<Option<Node>, RequestError> {
+        get_if_exists(&self.nodes, name).await
+    }
+
     /// Reads what the plan for this Pod depends on. No read comes from a cache, so a deleted Node is
     /// one that the API server has just confirmed.
     pub(super) async fn read_snapshot(
@@ -67,7 +72,7 @@ impl ReplicaObjects {
         let is_moving = objects
             .volumes
             .iter()
-            .any(|volume| was_bound_to(volume, &claim));
+            .any(|volume| was_bound_to(volume, &claim) && !has_role(volume, Role::Kept));
 
         // An ordinary restart or reboot needs no list of all Nodes and volumes.
         if let Some(name) = bound_volume_name(&claim) {
@@ -81,6 +86,9 @@ impl ReplicaObjects {
                     .nodes
                     .extend(get_if_exists(&self.nodes, node).await?);
             }
+            objects
+                .volumes
+                .retain(|labelled| labelled.name_any() != name);
             objects.volumes.extend(volume);
 
             let has_node = pin.is_none() || !objects.nodes.is_empty();
@@ -103,10 +111,11 @@ impl ReplicaObjects {
         &self,
         step: &Step,
         pod: &Pod,
-        objects: &Snapshot,
+        objects: &mut Snapshot,
     ) -> Result<(), RequestError> {
         match step {
             Step::Retain { volume, label } => {
+                let label = label.as_ref().map(ToString::to_string);
                 let patch = json!({
                     "metadata": {"labels": {REPAIR_LABEL: label}},
                     "spec": {"persistentVolumeReclaimPolicy": RETAIN},
@@ -126,9 +135,15 @@ impl ReplicaObjects {
                     .await
                     .map(drop)
             }
-            Step::DeletePod => delete_exactly(&self.pods, pod).await,
-            Step::DeleteClaim => match objects.find_claim(pod) {
-                Some(claim) => delete_exactly(&self.claims, claim).await,
+            Step::DeletePod => delete_exactly(&self.pods, pod, DeleteParams::default()).await,
+            Step::CheckClaimDeletion | Step::DeleteClaim => match objects.find_claim(pod) {
+                Some(claim) => {
+                    let params = DeleteParams {
+                        dry_run: *step == Step::CheckClaimDeletion,
+                        ..DeleteParams::default()
+                    };
+                    delete_exactly(&self.claims, claim, params).await
+                }
                 None => Ok(()),
             },
         }
@@ -138,7 +153,7 @@ impl ReplicaObjects {
         &self,
         name: &str,
         mut patch: Value,
-        objects: &Snapshot,
+        objects: &mut Snapshot,
     ) -> Result<(), RequestError> {
         let version = find_named(&objects.volumes, name).and_then(ResourceExt::resource_version);
         patch["metadata"]["resourceVersion"] = version.into();
@@ -147,9 +162,12 @@ impl ReplicaObjects {
             field_manager: Some(FIELD_MANAGER.to_owned()),
             ..PatchParams::default()
         };
-        with_timeout(self.volumes.patch(name, &params, &Patch::Merge(patch)))
-            .await
-            .map(drop)
+        let patched = with_timeout(self.volumes.patch(name, &params, &Patch::Merge(patch))).await?;
+
+        // A later step may change the same volume.
+        objects.volumes.retain(|volume| volume.name_any() != name);
+        objects.volumes.push(patched);
+        Ok(())
     }
 }
 
@@ -167,15 +185,13 @@ where
 async fn delete_exactly<K: Resource + Clone + DeserializeOwned + Debug>(
     api: &Api<K>,
     object: &K,
+    params: DeleteParams,
 ) -> Result<(), RequestError> {
     let unchanged = Preconditions {
         uid: object.uid(),
         resource_version: object.resource_version(),
     };
-    with_timeout(api.delete(
-        &object.name_any(),
-        &DeleteParams::default().preconditions(unchanged),
-    ))
-    .await
-    .map(drop)
+    with_timeout(api.delete(&object.name_any(), &params.preconditions(unchanged)))
+        .await
+        .map(drop)
 }

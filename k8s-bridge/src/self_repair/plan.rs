@@ -4,22 +4,21 @@
 //! can be undone for as long as that ID is a member: the labelled volume is the replica's
 //! *original*, and any other is a *replacement* that has never voted. Everything follows from the
 //! objects, so the next leader continues where this one has stopped.
+//!
+//! A PVC that somebody else has deleted is their decision. Its volume is only *kept*, for a new PVC
+//! that gets no other.
 
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 
+use super::label::{Label, Role, Spent, has_role};
 use super::snapshot::{Snapshot, find_scheduled_node, is_ready};
 use super::volume::{
-    LocalVolume, bound_volume_name, find_claim_uid, find_node_pin, has_provisioner, is_retained,
-    uses_local_storage,
+    LocalVolume, bound_volume_name, find_claim_uid, find_node_pin, fits_claim, has_provisioner,
+    is_provisioned, is_retained, uses_local_storage,
 };
-
-/// The label of the volumes that a repair in progress has left: `original-ID` or `failed-ID`.
-pub(super) const REPAIR_LABEL: &str = "holdfast.dev/self-repair";
-const ORIGINAL: &str = "original";
-const FAILED: &str = "failed";
 
 /// This is short, because a move can be undone, and the next drain waits for it.
 const NODE_ABSENCE: Duration = Duration::from_secs(15);
@@ -29,8 +28,9 @@ const BINDING_TIMEOUT: Duration = Duration::from_secs(20);
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// The same while its Node still pulls the image or mounts the volume.
 const CREATION_TIMEOUT: Duration = Duration::from_mins(5);
-/// Each failed replacement leaves a retained volume.
-const FAILED_REPLACEMENTS_MAX: usize = 5;
+/// How often one repair may delete a Pod with its PVC, each of which can leave a retained volume.
+/// The last deletion is saved for the return to the original.
+pub(super) const DELETIONS_MAX: u8 = 7;
 
 /// What Raft knows of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,25 +44,21 @@ pub struct Member {
     pub is_unreachable: bool,
 }
 
-impl Member {
-    fn format_label(&self, role: &str) -> String {
-        format!("{role}-{:016x}", self.id.unwrap_or_default())
-    }
-}
-
 /// One write to the API server. None deletes a volume or its data.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Step {
-    /// Sets a volume's reclaim policy to `Retain`, and sets or removes its [`REPAIR_LABEL`].
+    /// Sets a volume's reclaim policy to `Retain`, and sets or removes its label.
     Retain {
         volume: String,
-        label: Option<String>,
+        label: Option<Label>,
     },
     /// Lets the next PVC of the same name bind to a released volume.
     Reserve {
         volume: String,
     },
     CreateVolume(Box<PersistentVolume>),
+    /// A dry run. If the PVC may not be deleted, each retry would otherwise delete another Pod.
+    CheckClaimDeletion,
     /// The StatefulSet controller recreates a missing PVC together with its Pod.
     DeletePod,
     DeleteClaim,
@@ -88,16 +84,9 @@ pub(super) enum Plan {
     },
 }
 
-fn act_now(step: Step, note: String) -> Plan {
-    Plan::Act {
-        steps: vec![step],
-        after: Duration::ZERO,
-        note,
-    }
-}
-
 pub(super) fn plan_repair(member: &Member, pod: &Pod, objects: &Snapshot) -> Plan {
     let Some(claim) = objects.find_claim(pod) else {
+        // This finishes a deletion, and cannot repeat: the next Pod is created after its PVC.
         let is_stranded = member.is_unreachable && find_scheduled_node(pod).is_none();
         return if is_stranded {
             plan_pod_deletion(member)
@@ -107,19 +96,26 @@ pub(super) fn plan_repair(member: &Member, pod: &Pod, objects: &Snapshot) -> Pla
     };
 
     let list_labelled = |role| {
-        let label = member.id.map(|_| member.format_label(role));
-        let volumes = objects.list_volumes_of(claim);
-        volumes.filter(move |volume| {
-            label.is_some() && volume.labels().get(REPAIR_LABEL) == label.as_ref()
+        objects.list_volumes_of(claim).filter(move |volume| {
+            Label::read(volume)
+                .is_some_and(|label| label.role == role && Some(label.member) == member.id)
         })
     };
+    // 0.5.0 counted no deletions, and also gave this label to the volumes of PVCs that others had
+    // deleted. With local storage, only self-repair moves a replica.
+    let was_left_by_repair = |volume: &&PersistentVolume| {
+        Label::read(volume).is_some_and(|label| label.spent.deletions > 0)
+            || uses_local_storage(claim)
+    };
+    let labels = objects.list_volumes_of(claim).filter_map(Label::read);
     let replica = Replica {
         member,
         pod,
         claim,
         objects,
-        original: list_labelled(ORIGINAL).next(),
-        failed: list_labelled(FAILED).collect(),
+        original: list_labelled(Role::Original).find(was_left_by_repair),
+        failed: list_labelled(Role::Failed).collect(),
+        spent: labels.map(|label| label.spent).max().unwrap_or_default(),
     };
 
     let is_terminating = claim.metadata.deletion_timestamp.is_some();
@@ -139,10 +135,18 @@ pub(super) fn plan_repair(member: &Member, pod: &Pod, objects: &Snapshot) -> Pla
 }
 
 fn plan_pod_deletion(member: &Member) -> Plan {
-    act_now(
-        Step::DeletePod,
-        format!("deleted the Pod {}, so that it gets a new PVC", member.name),
-    )
+    Plan::Act {
+        steps: vec![Step::DeletePod],
+        after: Duration::ZERO,
+        note: format!("deleted the Pod {}, so that it gets a new PVC", member.name),
+    }
+}
+
+/// The volume that a replica's next PVC should get.
+#[derive(Clone, Copy, PartialEq)]
+enum Destination {
+    Original,
+    Replacement,
 }
 
 struct Replica<'a> {
@@ -154,16 +158,20 @@ struct Replica<'a> {
     original: Option<&'a PersistentVolume>,
     /// The replacements that this repair has left.
     failed: Vec<&'a PersistentVolume>,
+    /// The deletions since the replica was last ready.
+    spent: Spent,
 }
 
 impl Replica<'_> {
     /// A deletion cannot be undone, but its volume can be kept for the next PVC.
     fn plan_for_terminating_claim(&self, volume: &PersistentVolume) -> Option<Plan> {
-        if is_ready(self.pod) && self.member.id.is_some() && self.original != Some(volume) {
-            let volume = volume.name_any();
-            let note = format!("retained the PersistentVolume {volume}, whose PVC is Terminating");
-            let label = Some(self.member.format_label(ORIGINAL));
-            return Some(act_now(Step::Retain { volume, label }, note));
+        if is_ready(self.pod) && self.member.id.is_some() {
+            let note = format!(
+                "retained the PersistentVolume {}, whose PVC is Terminating",
+                volume.name_any()
+            );
+            let label = self.build_label(Role::Kept, Spent::default());
+            return self.plan_only_label(volume, Some(label), note);
         }
 
         // The StatefulSet controller has recreated the Pod between the two deletions.
@@ -181,8 +189,16 @@ impl Replica<'_> {
             && left_original.is_none()
             && find_scheduled_node(self.pod).is_some();
 
-        if is_ready(self.pod) || is_back {
-            self.plan_label_removal()
+        if is_ready(self.pod) {
+            self.plan_only_label(volume, None, "the repair is over".to_owned())
+        } else if is_back {
+            // A Node that comes and goes must not renew the budget.
+            let label = self.build_label(Role::Kept, self.spent.clone());
+            self.plan_only_label(
+                volume,
+                Some(label),
+                "the replica is back on its data".to_owned(),
+            )
         } else if !self.member.is_unreachable {
             None
         } else if let Some(original) = left_original {
@@ -199,19 +215,46 @@ impl Replica<'_> {
                 && find_node_pin(one, self.claim) == find_node_pin(other, self.claim))
     }
 
-    fn plan_label_removal(&self) -> Option<Plan> {
-        let mut volumes = self.objects.list_volumes_of(self.claim);
-        let volume = volumes
-            .find(|volume| volume.labels().contains_key(REPAIR_LABEL))?
-            .name_any();
-        let note = format!("the repair is over; removed its label from {volume}");
-        Some(act_now(
-            Step::Retain {
-                volume,
-                label: None,
-            },
+    fn build_label(&self, role: Role, spent: Spent) -> Label {
+        Label {
+            role,
+            member: self.member.id.unwrap_or_default(),
+            spent,
+        }
+    }
+
+    fn build_retain_step(&self, volume: &PersistentVolume, role: Role, spent: Spent) -> Step {
+        Step::Retain {
+            volume: volume.name_any(),
+            label: Some(self.build_label(role, spent)),
+        }
+    }
+
+    /// Gives the bound volume this label, and then removes those of the replica's other volumes.
+    fn plan_only_label(
+        &self,
+        bound: &PersistentVolume,
+        label: Option<Label>,
+        note: String,
+    ) -> Option<Plan> {
+        let others = self
+            .objects
+            .list_volumes_of(self.claim)
+            .filter(|other| *other != bound);
+        let steps: Vec<Step> = std::iter::once((bound, label))
+            .chain(others.map(|other| (other, None)))
+            .filter(|(volume, wanted)| Label::read(volume) != *wanted)
+            .map(|(volume, label)| Step::Retain {
+                volume: volume.name_any(),
+                label,
+            })
+            .collect();
+
+        (!steps.is_empty()).then_some(Plan::Act {
+            steps,
+            after: Duration::ZERO,
             note,
-        ))
+        })
     }
 
     /// A Node that is only unready or cordoned may come back. So may one whose Pod is still
@@ -228,7 +271,7 @@ impl Replica<'_> {
         } else {
             NODE_ABSENCE
         };
-        Some(self.plan_leaving(volume, ORIGINAL, None, after, &why))
+        Some(self.plan_deletion(volume, Destination::Replacement, after, &why))
     }
 
     fn plan_leaving_replacement(
@@ -239,32 +282,23 @@ impl Replica<'_> {
         if !self.objects.can_delete_pod(self.pod) {
             return None;
         }
-        if let Some(node) = self.objects.find_node_with(self.pod, original) {
-            // Local storage gets a new volume for the same directory instead.
-            let reserve = (!uses_local_storage(self.claim)).then(|| Step::Reserve {
-                volume: original.name_any(),
-            });
+        // Local storage gets a new volume for the same directory, which always fits.
+        if let Some(node) = self.objects.find_node_with(self.pod, original)
+            && (uses_local_storage(self.claim) || fits_claim(original, self.claim))
+        {
             let why = format!("Node {node} is back with its data");
-            return Some(self.plan_leaving(volume, FAILED, reserve, Duration::ZERO, &why));
+            return Some(self.plan_deletion(original, Destination::Original, Duration::ZERO, &why));
         }
 
         let avoided = [&self.failed[..], &[volume]].concat();
-        let may_try_another =
-            self.failed.len() < FAILED_REPLACEMENTS_MAX && self.can_get_replacement(&avoided);
         let timeout = if is_being_created(self.pod) {
             CREATION_TIMEOUT
         } else {
             START_TIMEOUT
         };
-        may_try_another.then(|| {
-            self.plan_leaving(
-                volume,
-                FAILED,
-                None,
-                timeout,
-                "it has not started on its new Node",
-            )
-        })
+        let why = "it has not started on its new Node";
+        self.can_get_replacement(&avoided)
+            .then(|| self.plan_deletion(original, Destination::Replacement, timeout, why))
     }
 
     /// Another replica that has no volume yet may take the same Node or volume.
@@ -282,25 +316,48 @@ impl Replica<'_> {
                 .is_some()
     }
 
-    /// The Pod is deleted first, which fails if it has changed since it was read.
-    fn plan_leaving(
+    /// The only plan that deletes a PVC. Before that, it counts the deletion in the original's label.
+    fn plan_deletion(
         &self,
-        volume: &PersistentVolume,
-        role: &str,
-        reserve: Option<Step>,
+        original: &PersistentVolume,
+        destination: Destination,
         after: Duration,
         why: &str,
     ) -> Plan {
-        let volume = volume.name_any();
-        let note = format!(
-            "deleted the PVC of {}, because {why}; the PersistentVolume {volume} is kept",
-            self.member.name
-        );
+        let name = &self.member.name;
+        let spent = self.spent.add_deletion(self.claim);
+        let allowed = match destination {
+            Destination::Original => DELETIONS_MAX,
+            Destination::Replacement => DELETIONS_MAX - 1,
+        };
+        if spent.deletions > allowed {
+            return Plan::Blocked(format!(
+                "{name} is not ready after {} attempts to give it another volume, so self-repair \
+                 has stopped; now {why}: correct the cause, and then delete its PVC and its Pod",
+                self.spent.deletions
+            ));
+        }
 
-        let label = Some(self.member.format_label(role));
-        let mut steps = vec![Step::Retain { volume, label }];
-        steps.extend(reserve);
+        let bound = self.objects.find_bound_volume(self.claim);
+        let mut steps = vec![
+            Step::CheckClaimDeletion,
+            self.build_retain_step(original, Role::Original, spent),
+        ];
+        if let Some(replacement) = bound.filter(|bound| *bound != original) {
+            steps.push(self.build_retain_step(replacement, Role::Failed, Spent::default()));
+        }
+        if destination == Destination::Original && !uses_local_storage(self.claim) {
+            steps.push(Step::Reserve {
+                volume: original.name_any(),
+            });
+        }
+        // The Pod is deleted first, which fails if it has changed since it was read.
         steps.extend([Step::DeletePod, Step::DeleteClaim]);
+
+        let kept = bound.unwrap_or(original).name_any();
+        let note = format!(
+            "deleted the PVC of {name}, because {why}; the PersistentVolume {kept} is kept"
+        );
         Plan::Act { steps, after, note }
     }
 
@@ -336,40 +393,57 @@ impl Replica<'_> {
             volume.name_any(),
             self.member.name
         );
-        Some(act_now(Step::CreateVolume(Box::new(volume)), note))
+
+        // Whoever has deleted the PVC, it is self-repair that leaves the directory.
+        let mut steps = Vec::new();
+        if self.original.is_none() && !exists {
+            steps.push(self.build_retain_step(with_data, Role::Original, self.spent.clone()));
+        }
+        steps.push(Step::CreateVolume(Box::new(volume)));
+        Some(Plan::Act {
+            steps,
+            after: Duration::ZERO,
+            note,
+        })
     }
 
-    /// Gives an unbound PVC its original volume, or else its last one if it can get no other.
+    /// Gives an unbound PVC its original volume, or else its last one if it gets no other.
     fn plan_rebinding(&self) -> Option<Plan> {
-        let is_usable =
-            |volume: &&PersistentVolume| self.objects.find_node_with(self.pod, volume).is_some();
-        let (volume, after) = if let Some(original) = self.original {
-            (Some(original).filter(is_usable)?, Duration::ZERO)
-        } else if has_provisioner(self.claim)
+        if let Some(original) = self.original {
+            self.objects.find_node_with(self.pod, original)?;
+            return self.plan_reserving(original, Duration::ZERO);
+        }
+
+        let volumes = self.objects.list_volumes_of(self.claim);
+        let usable =
+            volumes.filter(|volume| self.objects.find_node_with(self.pod, volume).is_some());
+        let last = usable.max_by_key(|volume| {
+            let status = volume.status.as_ref();
+            let released = status.and_then(|status| status.last_phase_transition_time.as_ref());
+            (has_role(volume, Role::Kept), released)
+        })?;
+
+        // A PVC may name its provisioner only once its Pod is scheduled.
+        let may_get_another = has_provisioner(self.claim)
+            || is_provisioned(last)
             || self
                 .objects
                 .find_replacement(self.pod, self.claim, &[])
-                .is_some()
-        {
-            return None;
+                .is_some();
+        if !may_get_another {
+            self.plan_reserving(last, BINDING_TIMEOUT)
+        } else if has_role(last, Role::Kept) {
+            self.plan_reserving(last, CREATION_TIMEOUT)
         } else {
-            let volumes = self.objects.list_volumes_of(self.claim).filter(is_usable);
-            let last = volumes
-                .max_by_key(|volume| volume.status.as_ref()?.last_phase_transition_time.as_ref())?;
-            (last, BINDING_TIMEOUT)
-        };
-        self.plan_reserving(volume, after)
+            None
+        }
     }
 
     /// Without a leader, nobody creates a local volume. The delay lets a leader go first.
     fn plan_local_rebinding(&self) -> Option<Plan> {
         let latest = LocalVolume::find_latest(&self.objects.volumes, self.claim)?.volume;
         self.objects.find_node_with(self.pod, &latest)?;
-        if latest
-            .labels()
-            .get(REPAIR_LABEL)
-            .is_some_and(|label| label.starts_with(FAILED))
-        {
+        if has_role(&latest, Role::Failed) {
             return None;
         }
         self.plan_reserving(&latest, BINDING_TIMEOUT * 2)
@@ -377,20 +451,15 @@ impl Replica<'_> {
 
     /// A provisioner may hang on the Node that the scheduler has chosen for a replacement.
     fn plan_provisioning_again(&self) -> Option<Plan> {
-        let is_waiting =
-            self.original.is_some() && self.member.is_unreachable && has_provisioner(self.claim);
-        is_waiting.then(|| Plan::Act {
-            steps: vec![Step::DeletePod, Step::DeleteClaim],
-            after: CREATION_TIMEOUT,
-            note: format!(
-                "deleted the new PVC of {}, because it got no volume",
-                self.member.name
-            ),
-        })
+        let original = self.original?;
+        let is_waiting = self.member.is_unreachable && has_provisioner(self.claim);
+        let why = "its new PVC has got no volume";
+        is_waiting
+            .then(|| self.plan_deletion(original, Destination::Replacement, CREATION_TIMEOUT, why))
     }
 
     fn plan_reserving(&self, volume: &PersistentVolume, after: Duration) -> Option<Plan> {
-        if !self.is_released(volume) || !is_retained(volume) {
+        if !self.is_released(volume) || !is_retained(volume) || !fits_claim(volume, self.claim) {
             return None;
         }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 
+use super::label::{Role, has_role};
 use super::placement::{choose_free_node, is_node_ready};
 use super::volume::{
     LocalVolume, bound_volume_name, can_bind, find_node_pin, has_provisioner, is_provisioned,
@@ -63,6 +64,16 @@ impl Snapshot {
         self.volumes
             .iter()
             .filter(|volume| was_bound_to(volume, claim))
+    }
+
+    /// The Node that has this replica's data, whether or not it exists.
+    pub(super) fn find_data_node(&self, pod: &Pod) -> Option<String> {
+        let claim = self.find_claim(pod)?;
+        let original = self
+            .list_volumes_of(claim)
+            .find(|volume| has_role(volume, Role::Original));
+        let volume = original.or_else(|| self.find_bound_volume(claim))?;
+        Some(find_node_pin(volume, claim)?.node)
     }
 
     /// The name of the one Node that a volume is tied to, if that Node does not exist.

@@ -125,13 +125,22 @@ pub(super) fn can_bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim)
     };
 
     let is_reserved = was_bound_to(volume, claim) && find_claim_uid(volume).is_none();
-    let has_class = offered.storage_class_name.as_deref().unwrap_or_default()
-        == wanted.storage_class_name.as_deref().unwrap_or_default();
     let selector = Selector::try_from(wanted.selector.clone().unwrap_or_default());
     let is_selected = offered.claim_ref.is_none()
-        && has_class
         && selector.is_ok_and(|selector| selector.matches(volume.labels()));
 
+    (is_reserved || is_selected) && fits_claim(volume, claim)
+}
+
+/// Whether the volume has the class, the size and the modes that the PVC asks for. Kubernetes
+/// ignores the class of a reserved volume, and passes over one that is too small.
+pub(super) fn fits_claim(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+    let (Some(offered), Some(wanted)) = (&volume.spec, &claim.spec) else {
+        return false;
+    };
+
+    let has_class = offered.storage_class_name.as_deref().unwrap_or_default()
+        == wanted.storage_class_name.as_deref().unwrap_or_default();
     let offered_modes = offered.access_modes.as_deref().unwrap_or_default();
     let has_modes = offered.volume_mode == wanted.volume_mode
         && wanted
@@ -145,10 +154,7 @@ pub(super) fn can_bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim)
         .and_then(|resources| resources.requests.as_ref());
     let is_large_enough = parse_storage(offered.capacity.as_ref()) >= parse_storage(requests);
 
-    (is_reserved || is_selected)
-        && has_modes
-        && is_large_enough
-        && volume.metadata.deletion_timestamp.is_none()
+    has_class && has_modes && is_large_enough && volume.metadata.deletion_timestamp.is_none()
 }
 
 fn parse_storage(resources: Option<&BTreeMap<String, Quantity>>) -> Option<ByteSize> {
@@ -240,10 +246,12 @@ impl LocalVolume {
             ..ObjectReference::default()
         };
 
+        // A directory has no size of its own, and the PVC may ask for more than its predecessor.
+        let requested = claim.spec.clone().and_then(|spec| spec.resources?.requests);
         let previous = self.volume.spec.clone().unwrap_or_default();
         let spec = PersistentVolumeSpec {
             access_modes: previous.access_modes,
-            capacity: previous.capacity,
+            capacity: requested.or(previous.capacity),
             host_path: previous.host_path,
             local: previous.local,
             claim_ref: Some(claim_ref),
