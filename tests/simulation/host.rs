@@ -12,6 +12,7 @@ use holdfast_raft::{
     Connect, Connection, FreeSpace, LogWrites, MemberRepair, Node, NodeConfig, NodeId, Role,
     Timings,
 };
+use holdfast_statemachine::store::Operation;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Builder, Runtime};
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -90,6 +91,10 @@ pub struct World {
     pub leader_delay: Duration,
     /// Whether the replicas run with self-repair.
     pub has_self_repair: bool,
+    /// Whether they run with the product's timers, instead of shorter ones.
+    pub has_default_timers: bool,
+    /// The slow operation of each replica that starts.
+    pub disk_delay_at_start: Option<(Operation, Duration)>,
 }
 
 /// An address that only the simulated network knows.
@@ -117,6 +122,9 @@ impl World {
             file_check: Duration::from_hours(1),
             row_check: Duration::from_hours(1),
         };
+        if self.has_default_timers {
+            config.timings = Timings::default();
+        }
         config.snapshots.entries = 40;
         config.snapshots.keep_entries = 5;
         config.snapshots.keep_files = 1;
@@ -198,6 +206,7 @@ impl Host {
         let history = world.history.clone();
         let incoming = world.network.listen(self.index);
         let has_self_repair = world.has_self_repair;
+        let disk_delay = world.disk_delay_at_start;
         let disk_owner = self.disk_owner.clone();
         let name = format!("{}{}", self.name, self.starts);
         let seed = world
@@ -220,6 +229,7 @@ impl Host {
                         });
                     }
                 };
+                node.simulate_disk_delay(disk_delay);
                 *disk_owner.lock() = node.id();
                 let client = Client {
                     node: node.clone(),

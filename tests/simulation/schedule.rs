@@ -2,6 +2,7 @@
 
 mod disks;
 mod gray_faults;
+mod leader_loss;
 mod requests;
 mod trouble;
 
@@ -12,6 +13,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_raft::{Node, NodeId};
 
+#[cfg(feature = "scenarios")]
+pub use self::{gray_faults::Fault, leader_loss::Loss};
 use crate::checks;
 use crate::dice::Dice;
 use crate::disk::{Death, Full, Steps, Trouble};
@@ -94,6 +97,8 @@ impl Schedule {
             seed,
             leader_delay: Duration::ZERO,
             has_self_repair: false,
+            has_default_timers: false,
+            disk_delay_at_start: None,
         };
         let outside = Machine::new(0, seed, None);
         let hosts: Vec<Host> = outside.enter(|| {

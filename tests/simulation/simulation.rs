@@ -19,6 +19,7 @@
 //! | `schedule` | one run: faults, recovery, and the checks at every step |
 //! | `checks` | what must hold at the end of a run |
 //! | `every_step` | crashes at every step of bootstrap, snapshots and membership changes |
+//! | `failover` | each shared trouble with each way of losing the leader |
 //! | `scenarios`, `log`, `store` | tests of particular faults, and of the log or the store alone |
 
 #![cfg_attr(
@@ -31,6 +32,8 @@ mod dice;
 mod disk;
 #[cfg(feature = "scenarios")]
 mod every_step;
+#[cfg(feature = "scenarios")]
+mod failover;
 mod host;
 mod log;
 mod machine;

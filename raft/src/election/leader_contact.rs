@@ -107,6 +107,13 @@ impl LeaderContact {
         is_free
     }
 
+    pub(crate) fn follows(&self, candidate: Vote) -> bool {
+        self.known
+            .lock()
+            .followed
+            .is_some_and(|leader| leader.leader_id == candidate.leader_id)
+    }
+
     pub(crate) fn last_contact(&self) -> Option<Instant> {
         self.known.lock().last_contact
     }

@@ -12,6 +12,9 @@ use crate::storage::applied::Applied;
 use crate::time::leader_lease::LeaderLease;
 use crate::types::{Raft, Vote};
 
+/// How many times longer a new leader may wait for its first lease.
+const FIRST_LEASE_FACTOR: u32 = 5;
+
 /// Tracks whether this replica is the leader.
 ///
 /// It leads a term once it has applied an entry of that term, so that its ledger has everything
@@ -155,7 +158,7 @@ impl Leadership {
             if !is_blocking_election {
                 blocking_since = None;
             } else if let Some((term, _)) = elected
-                && now >= since + self.step_down_timeout
+                && now >= since + self.choose_step_down_timeout(term)
             {
                 tracing::warn!(
                     "the leader has no quorum; pausing heartbeats so that another replica can be elected"
@@ -191,6 +194,15 @@ impl Leadership {
                     .err()
                     .map_or_else(|| "Raft exited".to_owned(), |fatal| fatal.to_string()),
             );
+        }
+    }
+
+    /// A follower acknowledges keep-alives only after an append, for which it may need two syncs.
+    fn choose_step_down_timeout(&self, term: u64) -> Duration {
+        if self.lease_end(term).is_none() && !self.lease.is_given_up(term) {
+            self.step_down_timeout * FIRST_LEASE_FACTOR
+        } else {
+            self.step_down_timeout
         }
     }
 

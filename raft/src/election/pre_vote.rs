@@ -10,15 +10,17 @@ use std::time::{Duration, Instant};
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_api::raft::v1 as pb;
-use openraft::ServerState;
-use openraft::raft::{VoteRequest, VoteResponse};
-use tonic::Status;
+use openraft::{LeaderId, ServerState};
+use tokio::sync::watch;
 
+use super::campaign::{Campaign, Mandate, is_quorum};
 use super::leader_contact::LeaderContact;
 use super::leadership::Leadership;
+use super::voter::{HAS_LEADER_REASON, IS_LEADER_REASON, Voter};
 use crate::config::Timings;
 use crate::fitness::FitnessMonitor;
 use crate::lifecycle::Lifecycle;
+use crate::log::LogStore;
 use crate::network::members::Members;
 use crate::network::{Peers, wire};
 use crate::types::{LogId, Member, NodeId, Raft};
@@ -27,7 +29,6 @@ use crate::types::{LogId, Member, NodeId, Raft};
 pub(crate) const JUST_STARTED_REASON: &str =
     "the replica has just started, and does not vote until an earlier leader's lease has expired";
 
-const HAS_LEADER_REASON: &str = "it is in contact with a leader";
 /// After this many maximum election timeouts without a leader, an unfit one is better than none.
 const TIMEOUTS_FOR_FITTER: u32 = 3;
 
@@ -38,10 +39,10 @@ pub(crate) struct PreVote {
     pub(crate) members: Members,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) contact: Arc<LeaderContact>,
-    /// Held while openraft handles an append.
-    pub(crate) appending: Arc<tokio::sync::Mutex<()>>,
-    /// When this replica last voted for another. Held while openraft decides on a vote.
-    pub(crate) voted: tokio::sync::Mutex<Option<Instant>>,
+    pub(crate) voter: Voter,
+    pub(crate) log: LogStore,
+    /// The last leader that has chosen this replica as its successor.
+    pub(crate) handover: watch::Sender<LeaderId<NodeId>>,
     pub(crate) peers: Peers,
     pub(crate) fitness: Arc<FitnessMonitor>,
     pub(crate) lifecycle: Lifecycle,
@@ -56,9 +57,11 @@ impl PreVote {
     /// minimum and the maximum election timeout, and a quorum grants the pre-vote.
     pub(crate) async fn run_election_timer(self: Arc<Self>) {
         let mut server = self.raft.server_metrics();
+        let mut handover = self.handover.subscribe();
         // The start of the current period without leader contact, and its timeout.
         let mut silent_since = Instant::now();
-        let mut timeout = self.timings.election_min;
+        // The election of a bootstrap must be over before a canvass for the next term begins.
+        let mut timeout = self.timings.election_min + self.timings.heartbeat;
         let mut not_before = silent_since;
         loop {
             // Both are from one reading. openraft 0.9.25 publishes its other metrics later
@@ -103,6 +106,8 @@ impl PreVote {
             if Instant::now() >= due {
                 let campaigns = if is_only_voter {
                     self.start_election().await;
+                    // Another election would discard this one, so this waits for its sync.
+                    drop(self.raft.with_raft_state(|_| ()).await);
                     true
                 } else {
                     let yields =
@@ -124,6 +129,10 @@ impl PreVote {
             tokio::select! {
                 () = tokio::time::sleep_until(until.into()) => {}
                 changed = server.changed() => if changed.is_err() { return },
+                Ok(()) = handover.changed() => {
+                    let resigned = *handover.borrow();
+                    self.campaign(Mandate::Handover(resigned), &self.members.voter_sets()).await;
+                }
             }
         }
     }
@@ -148,8 +157,7 @@ impl PreVote {
 
     /// Starts an election if a quorum of each voter set grants the pre-vote, and no leader made
     /// contact meanwhile. Responses may be late, and a leader elected in between must not be
-    /// deposed. Nor must a candidate for which this replica has just voted, and whose first append
-    /// is still in flight.
+    /// deposed.
     async fn campaign_after_pre_vote(
         &self,
         voter_sets: &[BTreeSet<NodeId>],
@@ -160,37 +168,22 @@ impl PreVote {
             return false;
         }
 
-        // This replica must not respond to a leader or a candidate between the last check and the
-        // election.
-        let _appending = self.appending.lock().await;
-        let voted = self.voted.lock().await;
-
-        let has_just_voted = voted.is_some_and(|at| at.elapsed() < self.timings.election_min / 2);
-        let campaigns = self.contact.last_contact() == last_contact
-            && !has_just_voted
-            && self.contact.try_stop_following(self.timings.election_min);
-        if campaigns {
-            self.start_election().await;
-        }
-        campaigns
+        self.campaign(Mandate::Silence(last_contact), voter_sets)
+            .await
     }
 
-    pub(crate) async fn handle_vote_request(
-        &self,
-        request: VoteRequest<NodeId>,
-    ) -> Result<VoteResponse<NodeId>, Status> {
-        let _appending = self.appending.lock().await;
-        if !self.contact.try_stop_following(self.timings.election_min) {
-            return Err(Status::unavailable(HAS_LEADER_REASON));
-        }
-
-        let mut voted = self.voted.lock().await;
-        let response = self.raft.vote(request).await;
-        let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
-        if response.vote_granted {
-            *voted = Some(Instant::now());
-        }
-        Ok(response)
+    async fn campaign(&self, mandate: Mandate, voter_sets: &[BTreeSet<NodeId>]) -> bool {
+        let campaign = Campaign {
+            node: self.node,
+            mandate,
+            voter_sets,
+            voter: &self.voter,
+            log: &self.log,
+            members: &self.members,
+            peers: &self.peers,
+            timings: &self.timings,
+        };
+        campaign.run().await
     }
 
     async fn start_election(&self) {
@@ -216,12 +209,7 @@ impl PreVote {
         });
         let mut answers: FuturesUnordered<_> = requests.collect();
         let mut granted = BTreeSet::from([self.node]);
-        let is_quorum = |granted: &BTreeSet<NodeId>| {
-            voter_sets
-                .iter()
-                .all(|voters| voters.intersection(granted).count() > voters.len() / 2)
-        };
-        while !is_quorum(&granted) {
+        while !is_quorum(voter_sets, |node| granted.contains(node)) {
             match answers.next().await {
                 Some((node, true)) => drop(granted.insert(node)),
                 Some((_, false)) => {}
@@ -267,7 +255,7 @@ impl PreVote {
         vitals: Option<pb::Vitals>,
     ) -> Option<&'static str> {
         if self.leadership.term().is_some() {
-            return Some("it is the leader and has a quorum");
+            return Some(IS_LEADER_REASON);
         }
 
         // The leader's lease relies on this replica to reject all candidates for the minimum

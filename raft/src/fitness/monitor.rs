@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 
 use super::rules::{Fitness, Inputs, LeaderInputs, assess};
+use crate::log::SyncTimes;
 use crate::types::NodeId;
 
 /// Shorter election timeouts do not make a disk or an API server faster.
@@ -20,6 +21,7 @@ pub(crate) struct FitnessMonitor {
     pub(crate) unit: Duration,
     pub(crate) operations: Operations,
     pub(crate) resignations: Counter,
+    sync_times: SyncTimes,
     readings: Mutex<Readings>,
 }
 
@@ -34,11 +36,16 @@ struct Readings {
 }
 
 impl FitnessMonitor {
-    pub(crate) fn new(operations: Operations, election_min: Duration) -> FitnessMonitor {
+    pub(crate) fn new(
+        operations: Operations,
+        sync_times: SyncTimes,
+        election_min: Duration,
+    ) -> FitnessMonitor {
         FitnessMonitor {
             unit: election_min.max(UNIT_MIN),
             operations,
             resignations: Counter::default(),
+            sync_times,
             readings: Mutex::default(),
         }
     }
@@ -49,6 +56,7 @@ impl FitnessMonitor {
             unit: self.unit,
             running: self.operations.list_running(),
             delays: self.operations.list_delays(),
+            log_sync: self.sync_times.estimate_next(),
             api_server_silence: readings.api_server_contact.map(|contact| contact.elapsed()),
             leader_silence: readings.leader_silence,
             agents: readings.agents,

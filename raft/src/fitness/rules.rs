@@ -27,6 +27,8 @@ const API_SERVER_REACHED_WITHIN: u64 = 5;
 const AGENTS_MOVE_WITHIN: u64 = 12;
 /// The most that one delay in the past counts against the successor of a stuck leader.
 const SINGLE_DELAY_MAX: u64 = 2;
+/// With slower syncs, a change of leader may take more than 30 units.
+const ELECTION_SYNC_MAX: u64 = 3;
 
 /// A delay is a pattern once it has occurred this often.
 const REPEATS: usize = 3;
@@ -41,6 +43,8 @@ pub(super) struct Inputs {
     /// The operations in progress and their ages, the oldest first.
     pub(super) running: Vec<(Operation, Duration)>,
     pub(super) delays: Vec<(Operation, Duration)>,
+    /// How long a sync of the log usually takes.
+    pub(super) log_sync: Duration,
     pub(super) api_server_silence: Option<Duration>,
     pub(super) leader_silence: Duration,
     pub(super) agents: u64,
@@ -156,6 +160,8 @@ pub(super) fn assess(inputs: &Inputs) -> Fitness {
     vitals.api_server_silence_ms = inputs.api_server_silence.map(millis);
     vitals.leader_silence_ms = millis(inputs.leader_silence);
     vitals.agents = inputs.agents;
+    let syncing = blocking().find(|(operation, _)| *operation == Operation::SyncLog);
+    vitals.log_sync_ms = Some(millis(inputs.log_sync).max(to_millis(syncing)));
 
     // The other operations wait for a stuck disk access, so that one is named.
     let stuck = blocking()
@@ -228,6 +234,21 @@ impl Fitness {
         Some(Problem::Stuck(millis(age)).describe(Some(operation)))
     }
 
+    /// Names the disk, if it delays the present election or is too slow for the next.
+    pub(crate) fn describe_slow_disk(&self, has_leader: bool) -> Option<String> {
+        let time = self.vitals.log_sync_ms();
+        let effect = if !self.syncs_in_time(&self.vitals) {
+            "is too slow for a timely election, so no leader resigns for it"
+        } else if !has_leader && time >= self.unit_ms / 2 {
+            "delays the election"
+        } else {
+            return None;
+        };
+        Some(format!(
+            "this replica's disk takes {time} ms to sync the Raft log, which {effect}: check its volume"
+        ))
+    }
+
     /// The worst problem of another replica that this one lacks. That replica should not lead in
     /// place of this one.
     pub(crate) fn find_objection_to(&self, other: &Vitals) -> Option<Problem> {
@@ -260,13 +281,7 @@ impl Fitness {
             return None;
         }
 
-        // With a slow log, this replica's vote may come too late for any election.
-        let has_slow_log = match problem {
-            Problem::Slow(_) => true,
-            Problem::Stuck(_) => self.operation == Some(Operation::SyncLog),
-            _ => false,
-        };
-        if has_slow_log && leader.followers.len() < leader.quorum {
+        if !self.can_elect_in_time(problem, leader) {
             return None;
         }
         if problem == Problem::NoAgents && millis(leader.tenure) < AGENTS_MOVE_WITHIN * self.unit_ms
@@ -283,6 +298,7 @@ impl Fitness {
             .followers
             .iter()
             .filter(|follower| self.can_relieve(&follower.vitals, &self.vitals, problem))
+            .filter(|follower| self.syncs_in_time(&follower.vitals))
             .filter(|follower| follower.is_caught_up)
             .min_by_key(|follower| !self.is_peer_fit(&follower.vitals))?;
         Some(Handover {
@@ -290,6 +306,26 @@ impl Fitness {
             successor: successor.node,
             after: Duration::from_millis(units * self.unit_ms),
         })
+    }
+
+    /// Whether a quorum has disks on which an election ends soon.
+    fn can_elect_in_time(&self, problem: Problem, leader: &LeaderInputs) -> bool {
+        // A successor that needs this replica's slow log for every commit is no better.
+        let counts_itself =
+            !matches!(problem, Problem::Slow(_)) && self.syncs_in_time(&self.vitals);
+        let others = leader
+            .followers
+            .iter()
+            .filter(|follower| self.syncs_in_time(&follower.vitals));
+        others.count() + usize::from(counts_itself) >= leader.quorum
+    }
+
+    fn syncs_in_time(&self, vitals: &Vitals) -> bool {
+        match vitals.log_sync_ms {
+            Some(time) => time < ELECTION_SYNC_MAX * self.unit_ms,
+            // An older replica begins its next election before slower syncs have ended the last.
+            None => vitals.longest_delay_ms.max(vitals.oldest_operation_ms) < self.unit_ms / 3,
+        }
     }
 
     /// Counts the followers that have this problem with the leader, and do not cause it.

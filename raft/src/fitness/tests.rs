@@ -166,3 +166,39 @@ fn a_slow_leader_stays_if_its_successor_would_need_its_vote() {
     let fit = assess(&replica(0, 0, 0, 0)).vitals;
     assert_eq!(find_successor(&replica(0, 2, 0, 0), &[fit]), None);
 }
+
+#[test]
+fn no_leader_resigns_for_an_election_that_would_take_too_long() {
+    let with_sync = |seconds| Inputs {
+        log_sync: SECOND * seconds,
+        ..replica(0, seconds, 0, 0)
+    };
+    let stuck = Inputs {
+        running: vec![(Operation::SyncLog, SECOND * 50)],
+        ..with_sync(0)
+    };
+    let slow = assess(&with_sync(2));
+    let too_slow = assess(&with_sync(4));
+    let mut older = slow.vitals;
+    older.log_sync_ms = None;
+
+    assert_eq!(find_successor(&stuck, &[slow.vitals; 2]), Some(0));
+    assert_eq!(
+        find_successor(&stuck, &[slow.vitals, too_slow.vitals]),
+        None
+    );
+    assert_eq!(find_successor(&stuck, &[older; 2]), None);
+
+    assert_eq!(slow.describe_slow_disk(true), None);
+    assert!(
+        slow.describe_slow_disk(false)
+            .unwrap()
+            .contains("disk takes 2000 ms")
+    );
+    assert!(
+        too_slow
+            .describe_slow_disk(true)
+            .unwrap()
+            .contains("disk takes 4000 ms")
+    );
+}

@@ -9,6 +9,7 @@ use openraft::storage::LogFlushed;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::oneshot;
 
+use super::sync_times::SyncTimes;
 use super::unsynced::PendingSync;
 use crate::types::TypeConfig;
 
@@ -24,7 +25,7 @@ pub enum FlushCallback {
     /// Completes the sync of a leader's own proposals. The histogram is as above.
     Proposals(PendingSync, Instant, Histogram),
     /// Ends the timing of the sync, and then runs the other callback.
-    Timed(OperationGuard, Box<FlushCallback>),
+    Timed(OperationGuard, Instant, SyncTimes, Box<FlushCallback>),
     /// Wakes a task.
     Task(oneshot::Sender<io::Result<()>>),
     /// Wakes a blocked thread.
@@ -42,7 +43,8 @@ impl raft_log::Callback for FlushCallback {
                 seconds.observe(began.elapsed().as_secs_f64());
                 syncing.complete(result);
             }
-            FlushCallback::Timed(syncing, callback) => {
+            FlushCallback::Timed(syncing, began, times, callback) => {
+                times.record(began.elapsed());
                 drop(syncing);
                 callback.send(result);
             }

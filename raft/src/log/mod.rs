@@ -6,6 +6,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `unsynced` | the entries that a leader replicates while it syncs them |
+//! | `sync_times` | how long syncs take |
 //! | `flushed` | the callback for synced records |
 //! | `record` | how votes and entries are encoded |
 //! | `check` | distinguishes a torn write from corruption, before raft-log opens the files |
@@ -17,9 +18,11 @@ mod flushed;
 mod record;
 mod segment;
 mod store;
+mod sync_times;
 mod unsynced;
 
 pub(crate) use record::{RecordKind, RecordPayload};
 pub use segment::Segment;
 pub use store::LogStore;
+pub(crate) use sync_times::SyncTimes;
 pub(crate) use unsynced::Unsynced;

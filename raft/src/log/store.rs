@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use super::check::check_log;
 use super::flushed::FlushCallback;
 use super::record::{LogTypes, RecordId, RecordPayload, RecordVote};
+use super::sync_times::SyncTimes;
 use super::unsynced::Unsynced;
 use crate::config::{APPEND_BYTES_MAX, LogWrites};
 use crate::error::Error;
@@ -56,6 +57,9 @@ pub struct LogStore {
     telemetry: Arc<Telemetry>,
     operations: Operations,
     delays: DiskDelays,
+    sync_times: SyncTimes,
+    /// The last vote that this process has synced. Its first sync shows a leader how fast the disk is.
+    synced_vote: Option<Vote>,
     /// The last result of [`LogStore::peek_extent`].
     last_extent: Arc<parking_lot::Mutex<(Option<LogId>, u64)>>,
 }
@@ -114,6 +118,8 @@ impl LogStore {
             telemetry: Arc::default(),
             operations: Operations::default(),
             delays: DiskDelays::default(),
+            sync_times: SyncTimes::default(),
+            synced_vote: None,
             last_extent: Arc::default(),
         };
 
@@ -162,7 +168,13 @@ impl LogStore {
         flushed: Option<FlushCallback>,
     ) -> io::Result<()> {
         let flushed = flushed.map(|flushed| {
-            FlushCallback::Timed(self.operations.begin(Operation::SyncLog), Box::new(flushed))
+            let syncing = self.operations.begin(Operation::SyncLog);
+            FlushCallback::Timed(
+                syncing,
+                Instant::now(),
+                self.sync_times(),
+                Box::new(flushed),
+            )
         });
         if self.writes == LogWrites::Queued {
             return log.flush(sync, flushed);
@@ -203,6 +215,10 @@ impl LogStore {
             }
             _ => self.flush(log, true, Some(flushed)),
         }
+    }
+
+    pub(crate) fn sync_times(&self) -> SyncTimes {
+        self.sync_times.clone()
     }
 
     /// The appends that are acknowledged and not synced yet.
@@ -409,6 +425,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut log = self.write();
             log.save_vote(RecordVote(*vote))
                 .map_err(|error| StorageIOError::write_vote(&error))?;
+
+            // That a synced vote has won need not be durable: see `read_vote`.
+            if self
+                .synced_vote
+                .is_some_and(|synced| synced.leader_id == vote.leader_id)
+            {
+                let written = self.flush(&mut log, false, None);
+                return Ok(written.map_err(|error| StorageIOError::write_vote(&error))?);
+            }
             self.flush(&mut log, true, Some(FlushCallback::Task(waiter)))
                 .map_err(|error| StorageIOError::write_vote(&error))?;
         }
@@ -418,6 +443,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             Ok(result) => result.map_err(|error| StorageIOError::write_vote(&error))?,
             Err(gone) => return Err(StorageIOError::write_vote(&gone).into()),
         }
+        self.synced_vote = Some(*vote);
 
         // With this marker, `open` can tell a lost log from a new one.
         if !self.used.exists() {

@@ -13,6 +13,11 @@ impl Node {
         self.replica.fitness.assess()
     }
 
+    /// Names this replica's disk, if it delays the present election or is too slow for the next.
+    pub fn describe_slow_disk(&self) -> Option<String> {
+        self.fitness().describe_slow_disk(self.has_leader())
+    }
+
     /// Records when the API server last served this replica. From the first call on, the replica
     /// is fit only while that is a few seconds ago.
     pub fn record_api_server_contact(&self, at: Instant) {

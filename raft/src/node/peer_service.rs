@@ -197,13 +197,9 @@ impl pb::peer_server::Peer for PeerService {
         }
         let response = running
             .pre_vote
+            .voter
             .handle_vote_request(wire::decode_vote_request(&request)?)
             .await?;
-        if response.vote_granted {
-            running
-                .leadership
-                .give_up_lease(response.vote.leader_id.term);
-        }
         Ok(Response::new(wire::encode_vote_response(&response)))
     }
 
@@ -440,9 +436,6 @@ impl pb::peer_server::Peer for PeerService {
             return Err(Status::failed_precondition("this replica is stopping"));
         }
         let resigned = wire::decode_vote(request.resigned)?.leader_id;
-        // Only the leader that has stepped down can release this replica from its lease. The
-        // replica must not respond to another leader between this check and the election.
-        let _appending = replica.appending.lock().await;
         let followed = running
             .raft
             .with_raft_state(|state| state.vote_ref().leader_id)
@@ -452,9 +445,7 @@ impl pb::peer_server::Peer for PeerService {
                 "this replica has seen another leader or candidate",
             ));
         }
-        replica.contact.try_stop_following(Duration::ZERO);
-        let asked = running.raft.trigger().elect().await;
-        asked.map_err(|error| Status::unavailable(error.to_string()))?;
+        running.pre_vote.handover.send_replace(resigned);
         Ok(Response::new(pb::ElectResponse {}))
     }
 

@@ -148,7 +148,11 @@ impl Replica {
             contact: Arc::default(),
             disk: disk.with_operations(operations.clone()),
             delays: machine.delays.clone(),
-            fitness: Arc::new(FitnessMonitor::new(operations, config.timings.election_min)),
+            fitness: Arc::new(FitnessMonitor::new(
+                operations,
+                log.sync_times(),
+                config.timings.election_min,
+            )),
             ephemeral_storage,
             reserve,
             watermark: Arc::new(Watermark::new(&config.name, config.disk_watermark)),

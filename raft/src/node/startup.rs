@@ -7,7 +7,7 @@ use super::replica::Replica;
 use super::running::Running;
 use crate::config::NodeConfig;
 use crate::divergence::{DivergenceDetector, FileCheck, RowComparer};
-use crate::election::{Leadership, PreVote, probes, send_keep_alives};
+use crate::election::{Leadership, PreVote, Voter, probes, send_keep_alives};
 use crate::error::Error;
 use crate::membership::cluster_version::VersionUpgrader;
 use crate::membership::poller::MemberPoller;
@@ -269,8 +269,17 @@ impl Startup<'_> {
             members: self.members.clone(),
             leadership: self.leadership.clone(),
             contact: replica.contact.clone(),
-            appending: replica.appending.clone(),
-            voted: tokio::sync::Mutex::default(),
+            voter: Voter {
+                raft: self.raft.clone(),
+                leadership: self.leadership.clone(),
+                contact: replica.contact.clone(),
+                appending: replica.appending.clone(),
+                voted: parking_lot::Mutex::default(),
+                own_request: parking_lot::Mutex::default(),
+                election_min: replica.config.timings.election_min,
+            },
+            log: replica.log.clone(),
+            handover: tokio::sync::watch::Sender::default(),
             fitness: replica.fitness.clone(),
             peers: replica.peers.clone(),
             lifecycle: replica.lifecycle.clone(),

@@ -370,6 +370,7 @@ impl<R: Replica> Service for ClusterService<R> {
         // Digest, index and revision are of the same entry, so that replicas can be compared.
         let meta = store.meta();
         let mut warnings = status_warnings(&status);
+        warnings.extend(self.replica.list_obstacles());
         warnings.extend(
             self.replica
                 .describe_unfitness()

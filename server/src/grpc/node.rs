@@ -98,6 +98,10 @@ impl Replica for Node {
         self.fitness().describe_problem()
     }
 
+    fn list_obstacles(&self) -> Vec<String> {
+        self.describe_slow_disk().into_iter().collect()
+    }
+
     async fn change(&self, change: MemberChange, deadline: Instant) -> Result<(), MemberError> {
         Node::change(self, change, deadline).await
     }

@@ -61,6 +61,11 @@ pub trait Replica: Clone + Send + Sync + 'static {
         None
     }
 
+    /// What keeps this replica from electing or following a leader, one sentence for each cause.
+    fn list_obstacles(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Changes the members or the leader.
     fn change(
         &self,

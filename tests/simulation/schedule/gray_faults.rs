@@ -11,14 +11,14 @@ use crate::disk::Death;
 use crate::network::{Filter, Link};
 use crate::workload::Fate;
 
-const SECOND: Duration = Duration::from_secs(1);
-const FOREVER: Duration = Duration::from_hours(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+pub(super) const FOREVER: Duration = Duration::from_hours(1);
 /// An entry of this size uses the bulk connection.
 const LARGE_BYTES: usize = 80_000;
 const AGENTS: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Fault {
+pub enum Fault {
     Disk(Operation, Duration),
     NoApiServer,
     NoAgents,
@@ -26,6 +26,7 @@ enum Fault {
     CannotSend,
     CannotReceive,
     CutFrom(usize),
+    Latency(Duration),
 }
 
 /// The first kinds of faults are those that all replicas can share and survive.
@@ -143,13 +144,13 @@ impl Schedule {
         faults[kind]
     }
 
-    fn with_node<T>(&self, host: usize, call: impl FnOnce(&Node) -> T) -> Option<T> {
+    pub(super) fn with_node<T>(&self, host: usize, call: impl FnOnce(&Node) -> T) -> Option<T> {
         let view = self.hosts[host].view();
         let client = view.client.as_ref()?;
         Some(client.machine.enter(|| call(&client.node)))
     }
 
-    fn set_fault(&mut self, host: usize, fault: Fault, is_on: bool) {
+    pub(super) fn set_fault(&mut self, host: usize, fault: Fault, is_on: bool) {
         self.note(format!("{} has {fault:?}: {is_on}", self.name(host)));
         if is_on {
             self.gray_hosts.insert(host);
@@ -171,12 +172,28 @@ impl Schedule {
             Fault::CannotSend => others.for_each(|other| network.set(host, other, link)),
             Fault::CannotReceive => others.for_each(|other| network.set(other, host, link)),
             Fault::CutFrom(other) => self.set_links_between(host, other, link),
+            Fault::Latency(latency) => {
+                let usual = Link::default();
+                self.set_all_links(
+                    host,
+                    if is_on {
+                        Link { latency, ..usual }
+                    } else {
+                        usual
+                    },
+                );
+            }
             Fault::NoApiServer | Fault::NoAgents => {}
         }
     }
 
     /// Lets seconds pass, and plays the API server and the agents for those that they reach.
-    fn pass_with(&mut self, sick: &[usize], fault: Fault, seconds: u32) -> Result<(), String> {
+    pub(super) fn pass_with(
+        &mut self,
+        sick: &[usize],
+        fault: Fault,
+        seconds: u32,
+    ) -> Result<(), String> {
         let has = |host: usize, wanted| fault == wanted && sick.contains(&host);
         for _ in 0..seconds {
             let hosts = 0..self.hosts.len();

@@ -1,0 +1,70 @@
+//! Casts this replica's vote.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use openraft::raft::{VoteRequest, VoteResponse};
+use tonic::Status;
+
+use super::leader_contact::LeaderContact;
+use super::leadership::Leadership;
+use crate::types::{NodeId, Raft};
+
+pub(super) const HAS_LEADER_REASON: &str = "it is in contact with a leader";
+pub(super) const IS_LEADER_REASON: &str = "it is the leader and has a quorum";
+
+pub(crate) struct Voter {
+    pub(crate) raft: Raft,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) contact: Arc<LeaderContact>,
+    /// Held while openraft handles an append or a vote.
+    pub(crate) appending: Arc<tokio::sync::Mutex<()>>,
+    /// When this replica last granted or repeated its vote for another.
+    pub(crate) voted: parking_lot::Mutex<Option<Instant>>,
+    /// The request of this replica's own campaign, while that lasts.
+    pub(crate) own_request: parking_lot::Mutex<Option<VoteRequest<NodeId>>>,
+    pub(crate) election_min: Duration,
+}
+
+impl Voter {
+    pub(crate) async fn handle_vote_request(
+        &self,
+        request: VoteRequest<NodeId>,
+    ) -> Result<VoteResponse<NodeId>, Status> {
+        let _appending = self.appending.lock().await;
+        // A campaign may outlast the silence that has started it.
+        if self.leadership.term().is_some() {
+            return Err(Status::unavailable(IS_LEADER_REASON));
+        }
+        // Otherwise two simultaneous candidates would give way to each other.
+        if self.outranks(&request) {
+            return Err(Status::unavailable("it campaigns with a higher ballot"));
+        }
+        // A winner's repeated request may arrive after its first append.
+        if self.contact.follows(request.vote) || !self.contact.try_stop_following(self.election_min)
+        {
+            return Err(Status::unavailable(HAS_LEADER_REASON));
+        }
+
+        let response = self.raft.vote(request).await;
+        let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
+        if response.vote_granted {
+            *self.voted.lock() = Some(Instant::now());
+            self.leadership.give_up_lease(response.vote.leader_id.term);
+        }
+        Ok(response)
+    }
+
+    /// Whether a campaign could depose a winner whose first append has not arrived yet.
+    pub(super) fn has_just_voted(&self) -> bool {
+        self.voted
+            .lock()
+            .is_some_and(|at| at.elapsed() < self.election_min / 2)
+    }
+
+    fn outranks(&self, other: &VoteRequest<NodeId>) -> bool {
+        let own = self.own_request.lock();
+        own.as_ref()
+            .is_some_and(|own| own.vote > other.vote && own.last_log_id >= other.last_log_id)
+    }
+}

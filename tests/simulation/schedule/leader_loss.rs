@@ -1,0 +1,181 @@
+//! A cluster with the default timers loses its leader while all replicas share a trouble.
+
+use std::time::{Duration, Instant};
+
+use holdfast_raft::Node;
+use holdfast_statemachine::store::Operation;
+
+use super::Schedule;
+use super::gray_faults::{FOREVER, Fault, SECOND};
+use crate::disk::Death;
+use crate::host::Request;
+use crate::network::Link;
+use crate::workload::Fate;
+
+/// The seconds within which writes must resume.
+const PROMISED: u32 = 30;
+
+/// A way of losing the leader.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Loss {
+    /// It stays down.
+    Death(Death),
+    Restart,
+    Shutdown,
+    Transfer,
+    /// Its log stalls until it has resigned.
+    Resignation,
+    Partition,
+}
+
+impl Loss {
+    pub const ALL: [Loss; 7] = [
+        Loss::Resignation,
+        Loss::Death(Death::Kill),
+        Loss::Death(Death::PowerCut),
+        Loss::Restart,
+        Loss::Shutdown,
+        Loss::Transfer,
+        Loss::Partition,
+    ];
+}
+
+impl Schedule {
+    /// Gives the replicas these faults in turn, and loses the leader. Returns the seconds until a
+    /// write succeeds.
+    pub fn lose_leader_with(&mut self, faults: &[Fault], loss: Loss) -> Result<u32, String> {
+        let leader = self.form_with(faults)?;
+        self.lose_leader(leader, faults[leader % faults.len()], loss)?;
+        let took = self.expect_write(faults[0], PROMISED)?;
+
+        self.mend_and_check()?;
+        Ok(took)
+    }
+
+    /// The leader's log stalls, and an election would take too long on the others' disks.
+    pub fn stall_leader_of_slow_voters(&mut self, sync: Duration) -> Result<(), String> {
+        let fault = Fault::Disk(Operation::SyncLog, sync);
+        let leader = self.form_with(&[fault])?;
+        self.pass(sync * 2)?;
+
+        self.set_fault(leader, Fault::Disk(Operation::SyncLog, FOREVER), true);
+        self.pass(SECOND * 28)?;
+        self.expect_no_resignation()?;
+
+        // Without a choice, they do elect one.
+        self.lose_leader(leader, fault, Loss::Death(Death::Kill))?;
+        self.expect_write(fault, PROMISED * 2)?;
+        self.mend_and_check()
+    }
+
+    fn form_with(&mut self, faults: &[Fault]) -> Result<usize, String> {
+        self.world.has_default_timers = true;
+        let (leader, _) = self.formed()?;
+        self.pass_with(&[], faults[0], 1)?;
+
+        for (host, fault) in (0..self.hosts.len()).zip(faults.iter().cycle()) {
+            self.set_fault(host, *fault, true);
+        }
+        if let Fault::Disk(operation, delay) = faults[leader % faults.len()] {
+            self.world.disk_delay_at_start = Some((operation, delay));
+        }
+
+        let offset = self.dice.millis(0, 2_000);
+        self.pass(offset)?;
+        self.pass_with_shared(faults[0], 8)?;
+        Ok(self.formed()?.0)
+    }
+
+    fn pass_with_shared(&mut self, fault: Fault, seconds: u32) -> Result<(), String> {
+        let all: Vec<usize> = (0..self.hosts.len()).collect();
+        self.pass_with(&all, fault, seconds)
+    }
+
+    fn lose_leader(&mut self, leader: usize, fault: Fault, loss: Loss) -> Result<(), String> {
+        let term = self.term();
+        let stall = Fault::Disk(Operation::SyncLog, FOREVER);
+        match loss {
+            Loss::Death(death) => {
+                self.die(leader, death);
+                self.starts[leader] = None;
+            }
+            Loss::Restart => self.restart(leader),
+            Loss::Shutdown => self.stop(leader),
+            Loss::Transfer => self.hosts[leader].request(Request::Other, transfer_patiently),
+            Loss::Resignation => self.set_fault(leader, stall, true),
+            Loss::Partition => self.cut_off(leader),
+        }
+
+        let give_up = self.now + SECOND * 60;
+        while self.leads(leader) && self.term() == term {
+            if self.now > give_up {
+                return Err("the leader stays".to_owned());
+            }
+            self.pass_with_shared(fault, 1)?;
+        }
+
+        if loss == Loss::Resignation {
+            self.set_fault(leader, stall, false);
+            self.set_fault(leader, fault, true);
+        }
+        Ok(())
+    }
+
+    fn cut_off(&mut self, host: usize) {
+        self.set_fault(host, Fault::CannotSend, true);
+        self.set_fault(host, Fault::CannotReceive, true);
+    }
+
+    /// Writes on each replica every second, and returns the seconds until one write is done.
+    fn expect_write(&mut self, fault: Fault, within: u32) -> Result<u32, String> {
+        let mut probes = Vec::new();
+        for second in 1..within {
+            for host in 0..self.hosts.len() {
+                let name = format!("probe-{host}-{}", self.now.as_millis());
+                self.write_on(host, &name, 1, SECOND * PROMISED);
+                probes.push(name);
+            }
+            self.pass_with_shared(fault, 1)?;
+
+            let is_done = |name: &String| matches!(self.fate(name), Some(Fate::Done(_)));
+            if probes.iter().any(is_done) {
+                return Ok(second);
+            }
+        }
+        Err(format!("no write within {within} s"))
+    }
+
+    fn expect_no_resignation(&self) -> Result<(), String> {
+        let hosts = 0..self.hosts.len();
+        let counts = hosts.filter_map(|host| self.with_node(host, Node::count_resignations));
+        match counts.sum::<u64>() {
+            0 => Ok(()),
+            count => Err(format!("{count} resignations for no better successor")),
+        }
+    }
+
+    fn mend_and_check(&mut self) -> Result<(), String> {
+        self.world.disk_delay_at_start = None;
+        for host in 0..self.hosts.len() {
+            self.set_fault(host, Fault::Disk(Operation::SyncLog, FOREVER), false);
+            self.set_all_links(host, Link::default());
+            if !self.hosts[host].is_on() {
+                self.starts[host] = Some(self.now);
+            }
+        }
+        self.recover()?;
+        self.check()
+    }
+}
+
+/// A transfer is refused while the successor lags.
+async fn transfer_patiently(node: Node) -> Result<(), String> {
+    while node.leads_now().is_some() {
+        drop(
+            node.transfer_leadership(None, Instant::now() + SECOND * 10)
+                .await,
+        );
+        tokio::time::sleep(SECOND / 2).await;
+    }
+    Ok(())
+}
