@@ -18,7 +18,7 @@ pub async fn run(node: Node, client: kube::Client) -> Infallible {
     let mut probes = FuturesUnordered::new();
 
     // The silence counts from the start.
-    node.record_api_server_contact(Instant::now());
+    node.expect_api_server_contact();
     loop {
         tokio::select! {
             _ = ticks.tick() => probes.push(group_lease::is_readable(&client)),

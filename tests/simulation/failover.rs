@@ -71,3 +71,17 @@ fn no_leader_resigns_for_voters_that_are_too_slow() {
         });
     }
 }
+
+#[test]
+fn no_leader_resigns_while_commits_wait_for_snapshots() {
+    for voters in [3, 5] {
+        crate::run_with(1, voters, |schedule| {
+            schedule.wait_for_snapshots(None).map(drop)
+        });
+    }
+}
+
+#[test]
+fn writes_resume_after_slow_snapshots() {
+    run_each_loss(|schedule, loss| schedule.wait_for_snapshots(Some(loss)));
+}

@@ -27,6 +27,7 @@ pub(crate) struct FitnessMonitor {
 
 #[derive(Debug, Default)]
 struct Readings {
+    api_server_expected: Option<Instant>,
     api_server_contact: Option<Instant>,
     leader_silence: Duration,
     agents: u64,
@@ -52,16 +53,22 @@ impl FitnessMonitor {
 
     pub(crate) fn assess(&self) -> Fitness {
         let readings = self.readings.lock();
+        let silent_since = readings.api_server_contact.or(readings.api_server_expected);
         assess(&Inputs {
             unit: self.unit,
             running: self.operations.list_running(),
             delays: self.operations.list_delays(),
             log_sync: self.sync_times.estimate_next(),
-            api_server_silence: readings.api_server_contact.map(|contact| contact.elapsed()),
+            api_server_silence: silent_since.map(|since| since.elapsed()),
+            awaits_api_server: silent_since.is_some() && readings.api_server_contact.is_none(),
             leader_silence: readings.leader_silence,
             agents: readings.agents,
             leader: readings.leader.clone(),
         })
+    }
+
+    pub(crate) fn expect_api_server_contact(&self) {
+        self.readings.lock().api_server_expected = Some(Instant::now());
     }
 
     pub(crate) fn record_api_server_contact(&self, at: Instant) {

@@ -46,6 +46,8 @@ pub(super) struct Inputs {
     /// How long a sync of the log usually takes.
     pub(super) log_sync: Duration,
     pub(super) api_server_silence: Option<Duration>,
+    /// Whether that silence has lasted since the start.
+    pub(super) awaits_api_server: bool,
     pub(super) leader_silence: Duration,
     pub(super) agents: u64,
     /// `None` unless this replica is elected.
@@ -56,7 +58,7 @@ pub(super) struct Inputs {
 pub(crate) struct LeaderInputs {
     /// The time since the election.
     pub(crate) tenure: Duration,
-    /// For how long entries have waited while none was applied.
+    /// For how long entries have waited while none was applied, and no voter received anything new.
     pub(crate) uncommitted: Duration,
     pub(crate) quorum: usize,
     /// The other voters that have just responded, the most advanced first.
@@ -68,6 +70,8 @@ pub(crate) struct Follower {
     pub(crate) node: NodeId,
     /// Whether its log has all that the leader has applied.
     pub(crate) is_caught_up: bool,
+    /// Whether it also has the entries that wait for their commit.
+    pub(crate) has_all_entries: bool,
     pub(crate) vitals: Vitals,
 }
 
@@ -120,6 +124,8 @@ impl Problem {
 pub(crate) struct Handover {
     pub(crate) problem: Problem,
     pub(crate) successor: NodeId,
+    /// Under load, a follower is caught up at one moment and not at the next.
+    pub(crate) is_caught_up: bool,
     /// How long the reason must last before the leader acts.
     pub(crate) after: Duration,
 }
@@ -135,7 +141,8 @@ pub struct Fitness {
     /// The operation that is stuck, or else slow.
     operation: Option<Operation>,
     hung: Option<(Operation, Duration)>,
-    pub(crate) handover: Option<Handover>,
+    /// The worst problem first, and for each the best successor first.
+    pub(crate) handovers: Vec<Handover>,
 }
 
 /// Makes the one assessment that elections, probes, metrics and the status all use.
@@ -158,6 +165,12 @@ pub(super) fn assess(inputs: &Inputs) -> Fitness {
     vitals.longest_delay_ms = to_millis(delays.first());
     vitals.repeated_delay_ms = to_millis(repeated);
     vitals.api_server_silence_ms = inputs.api_server_silence.map(millis);
+    if inputs.awaits_api_server {
+        // Leaders of every release take a shorter silence for a contact.
+        vitals.api_server_silence_ms = vitals
+            .api_server_silence_ms
+            .max(Some(API_SERVER_REACHED_WITHIN * unit_ms));
+    }
     vitals.leader_silence_ms = millis(inputs.leader_silence);
     vitals.agents = inputs.agents;
     let syncing = blocking().find(|(operation, _)| *operation == Operation::SyncLog);
@@ -176,17 +189,18 @@ pub(super) fn assess(inputs: &Inputs) -> Fitness {
         problems: list_local_problems(&vitals, unit_ms),
         operation: stuck.or(repeated).map(|(operation, _)| *operation),
         hung: inputs.running.iter().copied().find(is_hung),
-        handover: None,
+        handovers: Vec::new(),
     };
     if let Some(leader) = &inputs.leader {
         fitness
             .problems
             .extend(fitness.list_leader_problems(leader));
         fitness.problems.sort();
-        fitness.handover = fitness
+        fitness.handovers = fitness
             .problems
             .iter()
-            .find_map(|problem| fitness.plan_handover(*problem, leader));
+            .flat_map(|problem| fitness.plan_handovers(*problem, leader))
+            .collect();
     }
     fitness
 }
@@ -264,7 +278,7 @@ impl Fitness {
     fn list_leader_problems(&self, leader: &LeaderInputs) -> Vec<Problem> {
         // Only the followers' reports can show these two.
         let mut problems = vec![Problem::Uncallable, Problem::NoAgents];
-        problems.retain(|problem| self.plan_handover(*problem, leader).is_some());
+        problems.retain(|problem| !self.plan_handovers(*problem, leader).is_empty());
 
         let uncommitted = millis(leader.uncommitted);
         if uncommitted >= UNCOMMITTED_AFTER * self.unit_ms {
@@ -273,20 +287,20 @@ impl Fitness {
         problems
     }
 
-    fn plan_handover(&self, problem: Problem, leader: &LeaderInputs) -> Option<Handover> {
+    fn plan_handovers(&self, problem: Problem, leader: &LeaderInputs) -> Vec<Handover> {
         // A fault between two replicas may be at either end. It is the leader's if a quorum of
         // others has it with the leader.
         let is_between_replicas = matches!(problem, Problem::Uncommitted(_) | Problem::Uncallable);
         if is_between_replicas && self.count_affected_followers(problem, leader) < leader.quorum {
-            return None;
+            return Vec::new();
         }
 
         if !self.can_elect_in_time(problem, leader) {
-            return None;
+            return Vec::new();
         }
         if problem == Problem::NoAgents && millis(leader.tenure) < AGENTS_MOVE_WITHIN * self.unit_ms
         {
-            return None;
+            return Vec::new();
         }
 
         // After an outage or an election, connections come back some seconds apart.
@@ -294,18 +308,21 @@ impl Fitness {
             Problem::Stuck(_) | Problem::Uncommitted(_) | Problem::Slow(_) => 1,
             Problem::Uncallable | Problem::NoApiServer(_) | Problem::NoAgents => 6,
         };
-        let successor = leader
+        let mut successors: Vec<&Follower> = leader
             .followers
             .iter()
             .filter(|follower| self.can_relieve(&follower.vitals, &self.vitals, problem))
             .filter(|follower| self.syncs_in_time(&follower.vitals))
-            .filter(|follower| follower.is_caught_up)
-            .min_by_key(|follower| !self.is_peer_fit(&follower.vitals))?;
-        Some(Handover {
+            .collect();
+        successors.sort_by_key(|follower| !self.is_peer_fit(&follower.vitals));
+
+        let plan = |successor: &Follower| Handover {
             problem,
             successor: successor.node,
+            is_caught_up: successor.is_caught_up,
             after: Duration::from_millis(units * self.unit_ms),
-        })
+        };
+        successors.into_iter().map(plan).collect()
     }
 
     /// Whether a quorum has disks on which an election ends soon.
@@ -333,15 +350,17 @@ impl Fitness {
         // Entries do not wait for an idle disk, however slow it was before. A slow disk that has
         // work cannot stay below this limit for as long as a handover waits.
         let idle_limit = SLOW_AFTER * self.unit_ms / SPEED_FACTOR;
-        let is_affected = |vitals: &Vitals| match problem {
-            Problem::Uncommitted(_) if vitals.oldest_operation_ms <= idle_limit => true,
-            _ => self.can_relieve(vitals, &self.vitals, problem),
+        let is_affected = |follower: &Follower| match problem {
+            // It shows that the leader can replicate. Those that need a snapshot are never a quorum.
+            Problem::Uncommitted(_) if follower.has_all_entries => false,
+            Problem::Uncommitted(_) if follower.vitals.oldest_operation_ms <= idle_limit => true,
+            _ => self.can_relieve(&follower.vitals, &self.vitals, problem),
         };
 
         leader
             .followers
             .iter()
-            .filter(|follower| is_affected(&follower.vitals))
+            .filter(|follower| is_affected(follower))
             .count()
     }
 

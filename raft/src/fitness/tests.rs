@@ -36,6 +36,7 @@ fn find_successor(leader: &Inputs, followers: &[Vitals]) -> Option<u64> {
     let followers = (0..).zip(followers).map(|(node, vitals)| Follower {
         node,
         is_caught_up: true,
+        has_all_entries: false,
         vitals: *vitals,
     });
     let mut inputs = leader.clone();
@@ -44,7 +45,7 @@ fn find_successor(leader: &Inputs, followers: &[Vitals]) -> Option<u64> {
     leading.tenure = SECOND * 60;
     leading.followers = followers.collect();
 
-    Some(assess(&inputs).handover?.successor)
+    Some(assess(&inputs).handovers.first()?.successor)
 }
 
 #[test]
@@ -200,5 +201,22 @@ fn no_leader_resigns_for_an_election_that_would_take_too_long() {
             .describe_slow_disk(true)
             .unwrap()
             .contains("disk takes 4000 ms")
+    );
+}
+
+#[test]
+fn a_replica_that_has_never_reached_the_api_server_relieves_nobody_and_is_relieved() {
+    let started = |seconds| Inputs {
+        awaits_api_server: true,
+        ..replica(0, 0, seconds, 0)
+    };
+    let fresh = assess(&started(0));
+    let served = assess(&replica(0, 0, 0, 0));
+
+    assert_eq!(fresh.describe_problem(), None);
+    assert_eq!(find_successor(&started(9), &[fresh.vitals; 2]), None);
+    assert_eq!(
+        find_successor(&started(9), &[fresh.vitals, served.vitals]),
+        Some(1)
     );
 }

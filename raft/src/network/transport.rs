@@ -396,10 +396,9 @@ impl Peer {
                 &self.to_rpc_error::<Fatal<NodeId>>(status),
             ))
         };
-        let _transfer = self.network.transfers.begin(
-            self.target,
-            snapshot.meta.last_log_id.map_or(0, |id| id.index),
-        );
+        let target = self.target;
+        let last_index = snapshot.meta.last_log_id.map_or(0, |id| id.index);
+        let _transfer = self.network.transfers.begin(target, last_index);
         let (file, size) = open_snapshot_file(&snapshot.snapshot.path)?;
         let head = pb::SnapshotHead {
             route: Some(self.route()),
@@ -416,14 +415,16 @@ impl Peer {
             .peers
             .bulk_client(&self.address)
             .map_err(|status| failed(&status))?;
+
+        let transfers = self.network.transfers.clone();
+        let parts = stream_snapshot_parts(head, file, *snapshot.snapshot.clone());
+        let parts = parts.enumerate().map(move |(number, part)| {
+            transfers.record_part(target, last_index, number);
+            part
+        });
+
         let began = Instant::now();
-        let response = client
-            .snapshot(stream_snapshot_parts(
-                head,
-                file,
-                *snapshot.snapshot.clone(),
-            ))
-            .await;
+        let response = client.snapshot(parts).await;
         let response = match response {
             Ok(response) => response.into_inner(),
             Err(status) => {

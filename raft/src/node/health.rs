@@ -18,6 +18,11 @@ impl Node {
         self.fitness().describe_slow_disk(self.has_leader())
     }
 
+    /// From now on, the replica needs the API server to stay fit. This records no contact.
+    pub fn expect_api_server_contact(&self) {
+        self.replica.fitness.expect_api_server_contact();
+    }
+
     /// Records when the API server last served this replica. From the first call on, the replica
     /// is fit only while that is a few seconds ago.
     pub fn record_api_server_contact(&self, at: Instant) {

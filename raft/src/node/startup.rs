@@ -194,6 +194,7 @@ impl Startup<'_> {
         let resignation = Resignation {
             transfer: self.build_leadership_transfer(group_commit),
             applied: applied.clone(),
+            snapshots: self.replica.transfers.clone(),
             interval: config.timings.heartbeat,
         };
 

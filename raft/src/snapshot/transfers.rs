@@ -17,6 +17,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotTransfers {
     by_node: Mutex<BTreeMap<NodeId, Transfer>>,
+    /// For each replica, the last index of its newest snapshot, and the most parts sent of that.
+    sent: Mutex<BTreeMap<NodeId, (u64, usize)>>,
     next_number: AtomicU64,
 }
 
@@ -61,6 +63,18 @@ impl SnapshotTransfers {
             to,
             number,
         }
+    }
+
+    /// Sending the same part again is no progress.
+    pub(crate) fn record_part(&self, to: NodeId, last_index: u64, part: usize) {
+        let mut sent = self.sent.lock();
+        let furthest = sent.entry(to).or_default();
+        *furthest = (*furthest).max((last_index, part));
+    }
+
+    /// A value that changes whenever a snapshot for this replica gets further.
+    pub(crate) fn find_progress(&self, to: NodeId) -> Option<(u64, usize)> {
+        self.sent.lock().get(&to).copied()
     }
 
     /// The index up to which no transfer needs the log.

@@ -166,6 +166,54 @@ impl Schedule {
         self.recover()?;
         self.check()
     }
+
+    /// Commits wait for a minority that receives snapshots over slow links, because another follower
+    /// is cut off. No leader may resign. With a `loss`, that follower returns, and the leader goes.
+    pub fn wait_for_snapshots(&mut self, loss: Option<Loss>) -> Result<u32, String> {
+        self.world.has_default_timers = true;
+        let (leader, absent) = self.formed()?;
+        let count = self.hosts.len();
+        let lagging: Vec<usize> = (1..=count / 2).map(|nth| (absent + nth) % count).collect();
+
+        for host in &lagging {
+            self.cut_off(*host);
+        }
+        for number in 0..10 {
+            self.write_on(leader, &format!("ballast-{number}"), 80_000, SECOND * 5);
+        }
+        self.pass(SECOND * 5)?;
+        let missed = self.applied(leader);
+        self.until("the log is purged", |it| it.purged(leader) > missed + 20)?;
+
+        let slow = Link {
+            rate: 40_000,
+            ..Link::default()
+        };
+        for host in &lagging {
+            self.set_all_links(*host, slow);
+        }
+        self.cut_off(absent);
+        self.pass(SECOND * 10)?;
+        self.expect_no_resignation()?;
+        if lagging.iter().any(|host| self.applied(*host) > missed) {
+            return Err("a snapshot has arrived too early to show anything".to_owned());
+        }
+
+        if let Some(loss) = loss {
+            self.set_all_links(absent, Link::default());
+            for host in &lagging {
+                self.set_all_links(*host, slow);
+            }
+            self.lose_leader(leader, Fault::NoAgents, loss)?;
+        }
+        let took = self.expect_write(Fault::NoAgents, PROMISED * 4)?;
+        if loss != Some(Loss::Resignation) {
+            self.expect_no_resignation()?;
+        }
+
+        self.mend_and_check()?;
+        Ok(took)
+    }
 }
 
 /// A transfer is refused while the successor lags.
