@@ -26,6 +26,18 @@ pub(crate) enum JoinCallError {
     JoinTimedOut,
 }
 
+impl JoinCallError {
+    /// The cause, without the address.
+    pub(crate) fn describe_cause(&self) -> String {
+        match self {
+            Self::Connect(source) | Self::Identify { source, .. } | Self::Join(source) => {
+                with_causes(source)
+            }
+            Self::Unreachable { .. } | Self::JoinTimedOut => "no response".to_owned(),
+        }
+    }
+}
+
 /// The client for the `Identify` and `Join` RPCs. These name no cluster, or one that the other
 /// replica does not know yet, so they include the cluster token instead.
 #[derive(Clone)]

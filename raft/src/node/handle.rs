@@ -19,7 +19,7 @@ use crate::membership::{MemberChange, MemberChanger, forward_from_non_member};
 use crate::node::peer_service::PeerService;
 use crate::node::replica::Replica;
 use crate::node::running::Running;
-use crate::node::{bootstrap, obsolete_data};
+use crate::node::{bootstrap, obsolete_data, reachability};
 use crate::request::Proposed;
 use crate::state_machine::store_writer;
 use crate::status::{MemberId, MemberStatus, Phase, Role, Status};
@@ -118,6 +118,9 @@ impl Node {
             replica.lifecycle.clone(),
         ));
         replica.tasks.spawn(bootstrap::run(replica.clone(), group));
+        replica
+            .tasks
+            .spawn(reachability::probe_peers(replica.clone()));
         Ok(Node { replica, revision })
     }
 
@@ -262,13 +265,7 @@ impl Node {
     /// Whether this replica is the leader, or has heard from one within the maximum election
     /// timeout. Its status keeps naming an unreachable leader until another is elected.
     pub fn has_leader(&self) -> bool {
-        let contact_timeout = self.replica.config.timings.election_max;
-        self.leads_now().is_some()
-            || self
-                .replica
-                .contact
-                .last_contact()
-                .is_some_and(|at| at.elapsed() < contact_timeout)
+        self.replica.has_leader()
     }
 
     /// Watches whether this replica is a cluster member yet.

@@ -5,12 +5,27 @@ use std::time::{Duration, Instant};
 use holdfast_statemachine::store::Operation;
 
 use super::handle::Node;
+use super::reachability::is_in_touch;
 use crate::fitness::Fitness;
 
 impl Node {
     /// Whether this replica is fit to lead. This waits neither for Raft nor for the disk.
     pub fn fitness(&self) -> Fitness {
         self.replica.fitness.assess()
+    }
+
+    /// Names each peer that this replica cannot reach, with its address and the cause. This is empty
+    /// while the replica is in touch with a leader.
+    pub fn describe_unreachable_peers(&self) -> Vec<String> {
+        if is_in_touch(&self.replica) {
+            return Vec::new();
+        }
+
+        let peers = self.replica.unreachable_peers.lock();
+        peers
+            .iter()
+            .map(|((name, address), why)| format!("cannot reach {name} at {address}: {why}"))
+            .collect()
     }
 
     /// Names this replica's disk, if it delays the present election or is too slow for the next.

@@ -10,6 +10,7 @@
 //! | `migrate` | converts a data directory of format 0 |
 //! | `bootstrap` | bootstraps the cluster, once |
 //! | `obsolete_data` | sets aside the data of a removed member |
+//! | `reachability` | finds the peers that a replica without a leader cannot reach |
 //! | `peer_service` | the gRPC service for the other replicas |
 //! | `handle` | [`Node`], the public API |
 //! | `member_repair` | [`MemberRepair`], which replaces empty members |
@@ -22,6 +23,7 @@ mod member_repair;
 pub(crate) mod migrate;
 mod obsolete_data;
 pub(crate) mod peer_service;
+mod reachability;
 pub(crate) mod replica;
 pub(crate) mod restore;
 pub(crate) mod running;

@@ -1,6 +1,7 @@
 //! A replica: its files, opened at startup, and the components that run once it is a cluster
 //! member.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -38,6 +39,9 @@ use crate::time::leader_clock::wall_clock_ms;
 use crate::time::wall_clock::WallClock;
 use crate::types::{NodeId, Raft, StoredMembership};
 
+/// Why a call has failed, by the peer's name and address.
+pub(crate) type UnreachablePeers = BTreeMap<(String, String), String>;
+
 /// A replica's state, shared by the handle, the peer service and the bootstrap task.
 pub(crate) struct Replica {
     pub(crate) options: parking_lot::Mutex<StartOptions>,
@@ -49,6 +53,7 @@ pub(crate) struct Replica {
     pub(crate) snapshots: Arc<SnapshotDir>,
     pub(crate) transfers: Arc<SnapshotTransfers>,
     pub(crate) peers: Peers,
+    pub(crate) unreachable_peers: Mutex<UnreachablePeers>,
     pub(crate) applied: watch::Receiver<Applied>,
     pub(crate) checkpoints: Arc<Checkpoints>,
     pub(crate) marks: Arc<Marks>,
@@ -140,6 +145,7 @@ impl Replica {
             options: parking_lot::Mutex::default(),
             transfers: Arc::default(),
             peers,
+            unreachable_peers: Mutex::default(),
             applied: machine.subscribe_applied(),
             checkpoints: machine.checkpoints(),
             marks: machine.marks(),
@@ -189,6 +195,15 @@ impl Replica {
     /// `None` until this replica belongs to a cluster.
     pub(crate) fn running(&self) -> Option<&Running> {
         self.running.get()
+    }
+
+    /// See [`Node::has_leader`](crate::Node::has_leader).
+    pub(crate) fn has_leader(&self) -> bool {
+        let leads = self
+            .running()
+            .is_some_and(|running| running.leadership.term().is_some());
+        let last_contact = self.contact.last_contact();
+        leads || last_contact.is_some_and(|at| at.elapsed() < self.config.timings.election_max)
     }
 
     /// Why this replica is not a cluster member yet.

@@ -99,7 +99,9 @@ impl Replica for Node {
     }
 
     fn list_obstacles(&self) -> Vec<String> {
-        self.describe_slow_disk().into_iter().collect()
+        let mut obstacles = self.describe_unreachable_peers();
+        obstacles.extend(self.describe_slow_disk());
+        obstacles
     }
 
     async fn change(&self, change: MemberChange, deadline: Instant) -> Result<(), MemberError> {

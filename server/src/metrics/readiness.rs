@@ -19,7 +19,9 @@ const SYNC_LAG_MAX: Duration = Duration::from_mins(1);
 const MIRROR_CHECK: &str = "mirror-synced";
 /// Nor does this one: a replica that should not lead can still serve, unless it is stuck.
 const FITNESS_CHECK: &str = "fit-to-lead";
-const ADVISORY_CHECKS: [&str; 2] = [MIRROR_CHECK, FITNESS_CHECK];
+/// This one only explains why others fail.
+const PEERS_CHECK: &str = "peers-reachable";
+const ADVISORY_CHECKS: [&str; 3] = [MIRROR_CHECK, FITNESS_CHECK, PEERS_CHECK];
 
 /// A check's name, and the reason if it failed.
 type Check = (&'static str, Option<String>);
@@ -45,6 +47,7 @@ impl Readiness {
         };
         let is_stale = status.staleness.is_none_or(|age| age >= STALENESS_MAX);
         let fitness = node.fitness();
+        let unreachable = node.describe_unreachable_peers();
         let mut checks = vec![
             ("member", outside),
             (
@@ -66,6 +69,10 @@ impl Readiness {
                 fitness.describe_problem().filter(|_| fitness.is_stuck()),
             ),
             (FITNESS_CHECK, fitness.describe_problem()),
+            (
+                PEERS_CHECK,
+                (!unreachable.is_empty()).then(|| unreachable.join("; ")),
+            ),
         ];
         if let Some(kubernetes) = kubernetes {
             checks.push((

@@ -28,3 +28,4 @@ mod ownership;
 mod proxy;
 mod reads;
 mod rotation;
+mod unreachable;
