@@ -54,6 +54,7 @@ mod settings;
 mod stamp;
 pub mod store;
 mod tenant_denial;
+mod time_note;
 mod waiting;
 mod withheld;
 pub mod witness;
@@ -73,6 +74,7 @@ pub use scheduler::Scheduler;
 pub use selector_text::BadSelector;
 pub use store::{Store, StoreError, snapshot};
 pub use tenant_denial::Barred;
+pub use time_note::TimeNote;
 pub use waiting::Waiting;
 pub use withheld::Withheld;
 

@@ -132,6 +132,12 @@ pub fn empty_entry_takes_any_time(in_force: Rules) -> bool {
     in_force >= 2
 }
 
+/// From cluster version 6 on, a period that began while the time lagged keeps its length: R1.17 to
+/// R1.20.
+pub fn notes_time_in_doubt(in_force: Rules) -> bool {
+    in_force >= 6
+}
+
 /// From cluster version 2 on, the audit trail takes over the changes that the feed drops for their
 /// number.
 pub fn keeps_audit_trail(in_force: Rules) -> bool {

@@ -10,6 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 
 use super::rules::{Fitness, Inputs, LeaderInputs, assess};
 use crate::log::SyncTimes;
+use crate::time::peer_clocks::PeerClocks;
 use crate::types::NodeId;
 
 /// Shorter election timeouts do not make a disk or an API server faster.
@@ -34,6 +35,7 @@ struct Readings {
     leader: Option<LeaderInputs>,
     /// What each member has last told this replica as its leader, and when.
     peers: BTreeMap<NodeId, (Vitals, Instant)>,
+    clocks: PeerClocks,
 }
 
 impl FitnessMonitor {
@@ -89,8 +91,14 @@ impl FitnessMonitor {
 
     /// A member of 0.4.0 sends no vitals. It counts as fast, and as not known to reach anything.
     pub(crate) fn record_peer(&self, node: NodeId, vitals: Option<Vitals>) {
-        let report = (vitals.unwrap_or_default(), Instant::now());
-        self.readings.lock().peers.insert(node, report);
+        let vitals = vitals.unwrap_or_default();
+        let mut readings = self.readings.lock();
+        readings.peers.insert(node, (vitals, Instant::now()));
+        readings.clocks.record(node, vitals.steady_clock_ms);
+    }
+
+    pub(crate) fn find_peer_clock(&self, node: NodeId) -> Option<u64> {
+        self.readings.lock().clocks.find(node, self.unit)
     }
 
     /// A member's vitals, if it has just responded.

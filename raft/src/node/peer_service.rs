@@ -257,10 +257,13 @@ impl pb::peer_server::Peer for PeerService {
                 .contact
                 .set_leader_applied(progress.applied, progress.answered, applied);
         }
+
+        let mut vitals = replica.fitness.assess().vitals;
+        vitals.steady_clock_ms = replica.clock.now_if_steady();
         Ok(Response::new(wire::encode_append_response(
             &response,
             replica.contact.clock(Instant::now()),
-            replica.fitness.assess().vitals,
+            vitals,
         )))
     }
 

@@ -17,7 +17,7 @@ use crate::membership::{
 use crate::network::Network;
 use crate::network::members::Members;
 use crate::request::read_index::{ReadIndex, ReadIndexRounds};
-use crate::request::{ConfirmClock, GroupCommit, Proposer, Timers};
+use crate::request::{ConfirmClock, GroupCommit, Proposer, ReadClocks, Timers};
 use crate::snapshot::{ScheduleInputs, SnapshotSchedule};
 use crate::state_machine::StateMachine;
 use crate::status::Phase;
@@ -118,6 +118,7 @@ impl Startup<'_> {
             leadership.subscribe(),
             replica.applied.clone(),
             self.build_clock_confirmer(),
+            self.build_clock_reader(),
         );
         let (reads, rounds) =
             ReadIndex::new(self.build_read_index_rounds(), replica.applied.clone());
@@ -346,6 +347,24 @@ impl Startup<'_> {
         Box::new(move || {
             let poller = poller.clone();
             Box::pin(async move { poller.confirm_clock(clock).await })
+        })
+    }
+
+    fn build_clock_reader(&self) -> ReadClocks {
+        let own_node = self.replica.node_id();
+        let own_clock = self.replica.clock;
+        let members = self.members.clone();
+        let fitness = self.replica.fitness.clone();
+
+        Box::new(move || {
+            let read = |node| {
+                if node == own_node {
+                    own_clock.now_if_steady()
+                } else {
+                    fitness.find_peer_clock(node)
+                }
+            };
+            members.voters().into_iter().map(read).collect()
         })
     }
 

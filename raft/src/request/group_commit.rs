@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
-use holdfast_statemachine::{Command, Millis, Outcome, Rejection, Store};
+use holdfast_statemachine::{Command, Ledger, Millis, Outcome, Rejection, Store, TimeNote, rules};
 use openraft::error::ClientWriteError;
 use openraft::raft::ClientWriteResponse;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -22,6 +22,7 @@ use crate::telemetry::Traces;
 use crate::time::leader_clock::{
     CLOCK_TOLERANCE, LeaderClock, catch_up_entry_count, wall_clock_ms,
 };
+use crate::time::wall_clock::{find_majority_time, may_lag};
 use crate::types::{Member, NodeId, Proposal, Raft, TypeConfig};
 
 /// The pause before the voters are asked for the time again, if their answer has left this
@@ -32,6 +33,9 @@ const CLOCK_CONFIRM_ATTEMPTS: usize = 3;
 
 /// Returns the time that the clocks of a majority of voters have reached.
 pub(crate) type ConfirmClock = Box<dyn Fn() -> BoxFuture<'static, Option<Millis>> + Send + Sync>;
+
+/// Returns each voter's steady clock, if it has just reported one. This makes no call.
+pub(crate) type ReadClocks = Box<dyn Fn() -> Vec<Option<Millis>> + Send + Sync>;
 
 /// The result of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +105,7 @@ impl GroupCommit {
         leadership: watch::Receiver<Option<u64>>,
         applied: watch::Receiver<Applied>,
         confirm_clock: ConfirmClock,
+        read_clocks: ReadClocks,
     ) -> (GroupCommit, impl Future<Output = ()> + Send) {
         let (queue, incoming) = mpsc::unbounded_channel();
         let waiting = Arc::new(QueueSize::default());
@@ -112,6 +117,8 @@ impl GroupCommit {
             applied,
             clock: LeaderClock::default(),
             confirm_clock,
+            read_clocks,
+            doubt: Doubt::default(),
             last_clock_check: None,
             stamped: (0, 0),
             waiting: waiting.clone(),
@@ -232,8 +239,19 @@ type WriteResult = Result<ClientWriteResponse<TypeConfig>, ClientWriteError<Node
 /// An entry that openraft was given and that is not applied yet.
 struct InFlight {
     callers: Vec<QueuedProposal>,
+    /// Its term and its time.
+    stamp: (u64, Millis),
     /// Whether openraft gave the entry to the log. If not, it can never be committed.
     logged: Arc<AtomicBool>,
+}
+
+/// Whether the ledger's time is in doubt, once the entries of this term are applied.
+#[derive(Default)]
+struct Doubt {
+    term: u64,
+    is_noted: bool,
+    /// How far the leader's clock has jumped since the last note.
+    jump: Millis,
 }
 
 /// Batches the queued commands into entries.
@@ -245,6 +263,8 @@ struct Batcher {
     clock: LeaderClock,
     applied: watch::Receiver<Applied>,
     confirm_clock: ConfirmClock,
+    read_clocks: ReadClocks,
+    doubt: Doubt,
     /// The term and the time of the last call of `confirm_clock` that has left a doubt.
     last_clock_check: Option<(u64, Instant)>,
     /// The term of the last entry that was proposed, and the ledger's time once that entry is
@@ -266,7 +286,10 @@ impl Batcher {
                 continue;
             }
             tokio::select! {
-                Some((result, entry)) = self.in_flight.next() => entry.finish(result),
+                Some((result, entry)) = self.in_flight.next() => {
+                    self.review_entry_time(entry.stamp).await;
+                    entry.finish(result);
+                }
                 first = self.incoming.recv(), if room => match first {
                     Some(first) => self.propose_batch(first).await,
                     None => return,
@@ -301,7 +324,7 @@ impl Batcher {
             .iter()
             .flat_map(|caller| caller.commands.iter())
             .collect();
-        let now = self.leader_time(term);
+        let now = self.choose_entry_time(term).await;
         self.advance_ledger_time(term, now).await;
         let proposed = Proposal::encode(now, &commands);
         let mut proposal = match proposed {
@@ -314,7 +337,11 @@ impl Batcher {
         let logged = Arc::new(AtomicBool::new(false));
         proposal.logged = Some(logged.clone());
         proposal.traces = Traces::merge(callers.iter().map(|caller| &caller.traces));
-        let entry = InFlight { callers, logged };
+        let entry = InFlight {
+            callers,
+            stamp: (term, now),
+            logged,
+        };
         match self.raft.client_write_ff(proposal).await {
             Ok(answer) => self
                 .in_flight
@@ -350,11 +377,101 @@ impl Batcher {
                 continue;
             };
             tracing::debug!(confirmed, "a majority of clocks has reached this time");
-            self.clock
-                .advance_to(term, self.estimate_ledger_time().max(confirmed));
+            self.advance_clock(term, confirmed);
             break;
         }
         self.last_clock_check = (!self.matches_wall_clock(term)).then(|| (term, Instant::now()));
+    }
+
+    fn advance_clock(&mut self, term: u64, confirmed: Millis) {
+        // An empty ledger has no time that could jump.
+        let ledger = self.estimate_ledger_time();
+        if ledger > 0 {
+            let jump = confirmed.saturating_sub(self.leader_time(term));
+            self.load_doubt(term).jump += jump;
+        }
+        self.clock.advance_to(term, ledger.max(confirmed));
+    }
+
+    /// A leader has applied all notes of earlier terms.
+    fn load_doubt(&mut self, term: u64) -> &mut Doubt {
+        if self.doubt.term != term {
+            self.doubt = Doubt {
+                term,
+                is_noted: self.store.read(Ledger::is_time_in_doubt),
+                jump: 0,
+            };
+        }
+        &mut self.doubt
+    }
+
+    /// Returns the time of the next entry. It first proposes a note if a doubt about that time
+    /// begins or ends, or if the time jumps during one.
+    async fn choose_entry_time(&mut self, term: u64) -> Millis {
+        if !rules::notes_time_in_doubt(self.applied.borrow().rules) {
+            return self.leader_time(term);
+        }
+
+        // A leader whose own clock has stood still sees no reason to ask the voters.
+        let voters = (self.read_clocks)();
+        let clocks: Vec<Millis> = voters.iter().flatten().copied().collect();
+        if let Some(reached) = find_majority_time(&clocks, voters.len())
+            && reached.saturating_sub(self.leader_time(term)) > CLOCK_TOLERANCE
+        {
+            self.advance_clock(term, reached);
+        }
+
+        let now = self.leader_time(term);
+        let is_in_doubt = may_lag(now, &clocks, voters.len());
+        let doubt = self.load_doubt(term);
+        let was_in_doubt = std::mem::replace(&mut doubt.is_noted, is_in_doubt);
+        if is_in_doubt == was_in_doubt && !(is_in_doubt && doubt.jump > CLOCK_TOLERANCE) {
+            return now;
+        }
+
+        let jump = std::mem::take(&mut doubt.jump);
+        if was_in_doubt {
+            // The time up to the jump has really passed, and counts for every period.
+            self.propose_unawaited(now.saturating_sub(jump), &[]).await;
+        }
+        let note = if is_in_doubt {
+            TimeNote::InDoubt
+        } else {
+            TimeNote::Confirmed
+        };
+        tracing::info!(?note, now, clocks = ?voters, "compared the ledger's time with the voters' clocks");
+        self.propose_unawaited(now, &[&note.to_command()]).await;
+        now
+    }
+
+    /// The responses that have committed an entry may be the first since a suspension. If they put
+    /// the time in doubt, that reaches back to the entry.
+    async fn review_entry_time(&mut self, (term, time): (u64, Millis)) {
+        let was_trusted = rules::notes_time_in_doubt(self.applied.borrow().rules)
+            && *self.leadership.borrow() == Some(term)
+            && !self.load_doubt(term).is_noted;
+        if !was_trusted {
+            return;
+        }
+
+        let voters = (self.read_clocks)();
+        let clocks: Vec<Millis> = voters.iter().flatten().copied().collect();
+        if may_lag(self.leader_time(term), &clocks, voters.len()) {
+            tracing::info!(time, clocks = ?voters, "the time of the last entry is in doubt");
+            self.doubt = Doubt {
+                term,
+                is_noted: true,
+                jump: 0,
+            };
+            self.propose_unawaited(time.saturating_sub(1), &[&TimeNote::InDoubt.to_command()])
+                .await;
+        }
+    }
+
+    /// If this entry is lost, so are the later ones of its term.
+    async fn propose_unawaited(&mut self, time: Millis, commands: &[&Command]) {
+        let proposal = Proposal::encode(time, commands).expect("the entry is small");
+        drop(self.raft.client_write_ff(proposal).await);
     }
 
     fn matches_wall_clock(&mut self, term: u64) -> bool {
@@ -376,12 +493,7 @@ impl Batcher {
         };
         let behind = catch_up_entry_count(reached, now, clock.rules);
         for _ in 0..behind {
-            let Ok(empty) = Proposal::encode(now, &[]) else {
-                return;
-            };
-            if self.raft.client_write_ff(empty).await.is_err() {
-                return;
-            }
+            self.propose_unawaited(now, &[]).await;
         }
     }
 

@@ -15,6 +15,6 @@ pub(crate) mod read_index;
 mod timers;
 
 pub use group_commit::Proposed;
-pub(crate) use group_commit::{ConfirmClock, GroupCommit};
+pub(crate) use group_commit::{ConfirmClock, GroupCommit, ReadClocks};
 pub(crate) use proposer::Proposer;
 pub(crate) use timers::Timers;

@@ -39,7 +39,14 @@ impl LeaderClock {
     fn time_at(&mut self, term: u64, ledger: Millis, now: Instant, wall: Millis) -> Millis {
         // An empty ledger has no time yet.
         let first = if ledger == 0 { wall } else { ledger };
-        self.term.take_if(|(current, ..)| *current != term);
+        // The ledger may never have learnt of a jump in the previous term.
+        if self
+            .term
+            .take_if(|(current, ..)| *current != term)
+            .is_some()
+        {
+            self.last = 0;
+        }
         let (_, began, since) = *self.term.get_or_insert((term, first, now));
 
         let monotonic = began.saturating_add(millis(now.duration_since(since)));

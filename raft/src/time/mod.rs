@@ -3,4 +3,5 @@
 pub(crate) mod deadline;
 pub(crate) mod leader_clock;
 pub(crate) mod leader_lease;
+pub(crate) mod peer_clocks;
 pub(crate) mod wall_clock;

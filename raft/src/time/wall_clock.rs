@@ -9,7 +9,7 @@ use std::time::Instant;
 use holdfast_statemachine::Millis;
 
 use super::deadline::millis;
-use super::leader_clock::{CLOCK_JUMP_MAX, wall_clock_ms};
+use super::leader_clock::{CLOCK_JUMP_MAX, CLOCK_TOLERANCE, wall_clock_ms};
 
 /// A replica's wall clock, with its reading at startup.
 #[derive(Clone, Copy, Debug)]
@@ -40,4 +40,13 @@ pub(crate) fn find_majority_time(clocks: &[Millis], voters: usize) -> Option<Mil
     let mut clocks = clocks.to_vec();
     clocks.sort_unstable();
     clocks.into_iter().nth_back(voters / 2)
+}
+
+/// Whether the real time may be later than `time`. It is not if a majority of `voters` says so,
+/// because one of those has a right clock.
+pub(crate) fn may_lag(time: Millis, clocks: &[Millis], voters: usize) -> bool {
+    let not_ahead = clocks
+        .iter()
+        .filter(|clock| clock.saturating_sub(time) <= CLOCK_TOLERANCE);
+    not_ahead.count() <= voters / 2
 }

@@ -11,6 +11,7 @@
 //!   requests, and `inheritance` passes a deleted pool's addresses to its successor;
 //! - allocation: `tenants` filters the pools, `returning` and `search` find addresses, `holding`
 //!   allocates and releases them, and `remembered` knows whose they were;
+//! - time: `time_in_doubt` postpones the periods that began while the time lagged;
 //! - rows: `state` writes them, updates the `derived` indexes, and can roll both back;
 //! - queries: `preview`, `views`, `blocks`, `identities`, `check`.
 
@@ -56,6 +57,7 @@ mod settings;
 mod state;
 mod sweep;
 mod tenants;
+mod time_in_doubt;
 mod views;
 mod waiting;
 mod withheld;
@@ -75,6 +77,7 @@ use crate::rules::{self, Rules};
 use crate::scheduler::Scheduler;
 use crate::settings::Policy;
 use crate::stamp::Stamp;
+use crate::time_note::TimeNote;
 use crate::{Key, Millis, Name, PoolId, Revision, Row, Tables};
 
 use derived::bindings::Ordinal;
@@ -220,6 +223,11 @@ impl Ledger {
         self.begin_entry(entry.index, entry.proposed_at);
         if entry.commands.is_empty() && rules::empty_entry_takes_any_time(self.now.rules) {
             self.now.time = self.now.time.max(entry.proposed_at);
+        }
+        if rules::notes_time_in_doubt(self.now.rules)
+            && let Some(note) = TimeNote::from_commands(&entry.commands)
+        {
+            self.apply_time_note(note, entry.proposed_at);
         }
         self.process_due_deadlines();
         let mut outcomes = Vec::with_capacity(entry.commands.len());

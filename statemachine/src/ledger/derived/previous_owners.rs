@@ -10,6 +10,7 @@ use super::{Deadline, Derive, Derived};
 use crate::command::StatefulSetId;
 use crate::packed::PackedSet;
 use crate::row::{CoolingRow, DisplacedRow, Holder, RememberedRow, SetAsideReason};
+use crate::time_note::build_doubt_key;
 use crate::{Millis, Name, PoolId, Tables};
 
 /// The Namespace and name of a static owner, without its network, and its ordinal or 0. Owners of
@@ -189,6 +190,11 @@ impl Derive for DisplacedRow {
         old: Option<&Self>,
         new: Option<&Self>,
     ) {
+        // This row is no owner's, and does not expire: R1.19.
+        if *id == build_doubt_key() {
+            return;
+        }
+
         for (row, is_added) in list_changes(old, new) {
             derived
                 .previous_owners

@@ -81,6 +81,7 @@ impl Model {
         remembered.chain(
             self.displaced
                 .iter()
+                .filter(|(id, _)| **id != super::time::doubt_key())
                 .map(|(id, row)| (row.until, Passed::Displaced(id.clone()))),
         )
     }

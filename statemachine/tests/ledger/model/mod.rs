@@ -26,6 +26,7 @@ mod returning;
 mod search;
 mod session;
 mod tenants;
+mod time;
 mod usable;
 mod witness;
 
@@ -121,6 +122,7 @@ impl Machine for Model {
         self.index = entry.index;
         self.spent = 0;
         self.node_causes.clear();
+        self.note_time(entry);
         self.clock.time = self.time_of(entry);
         self.cause = Some(Cause::Deadline);
         self.deadlines();

@@ -31,5 +31,6 @@ mod sources;
 mod takeover;
 mod templates;
 mod tenants;
+mod time_in_doubt;
 mod waking;
 mod witnesses;

@@ -225,3 +225,74 @@ async fn times_are_true_after_a_long_downtime() {
     assert!((since..=jiff::Timestamp::now()).contains(&at), "{at}");
     assert_eq!(pool(&client, "long").await.cooling, 0);
 }
+
+async fn begin_periods(client: &Client, name: &str, cidr: &str) {
+    let actions = [
+        cooling_pool(name, cidr, "1d"),
+        grant(name, name, None),
+        release(name),
+    ];
+    client
+        .propose_repeatedly(propose(actions))
+        .await
+        .expect("a majority runs");
+    retain(client, name, "1d").await;
+}
+
+/// The ledger serves with a time that lags, and catches up under another leader.
+#[tokio::test]
+async fn a_period_that_begins_while_the_time_lags_keeps_its_length() {
+    #[derive(Debug, PartialEq)]
+    enum Cause {
+        LeaderClock,
+        FollowerClock,
+        Suspension,
+    }
+
+    for cause in [Cause::LeaderClock, Cause::FollowerClock, Cause::Suspension] {
+        let clocks: Vec<_> = (0..3).map(|_| Clock::real()).collect();
+        let mut group = FaultCluster::new(3, &[]);
+        for (number, clock) in clocks.iter().enumerate() {
+            let variables = clock
+                .environment()
+                .map(|(name, value)| (name.to_owned(), value.to_owned()));
+            group.replicas[number].environment.extend(variables);
+            group.start(number);
+        }
+        until_raised(&group).await;
+        let client = group.client();
+        begin_periods(&client, "before", "10.0.0.0/24").await;
+
+        let leader = group.leader().await;
+        let follower = (leader + 1) % 3;
+        let late = (leader + 2) % 3;
+        let (right, offset) = match cause {
+            Cause::LeaderClock => (vec![follower, late], "+2d"),
+            Cause::FollowerClock => (vec![leader, late], "+2d"),
+            Cause::Suspension => (vec![leader, follower, late], "+9d"),
+        };
+        group.kill(late);
+        for number in right {
+            clocks[number].set(offset);
+        }
+        begin_periods(&client, "during", "10.1.0.0/24").await;
+
+        group.kill(leader);
+        group.kill(follower);
+        (0..3).for_each(|number| group.start(number));
+        group.leader().await;
+        eventually("the downtime counts", async || {
+            drop(
+                client
+                    .propose_repeatedly(propose([release("nobody")]))
+                    .await,
+            );
+            (pool(&client, "before").await.used == 0).then_some(())
+        })
+        .await;
+
+        let during = pool(&client, "during").await;
+        assert_eq!((during.cooling, during.used), (1, 1), "{cause:?}");
+        group.assert_equal_digests().await;
+    }
+}
