@@ -126,12 +126,10 @@ impl Api {
                     .query()
                     .is_some_and(|query| query.contains("watch=true"))
                 {
-                    return Ok(api.0.store.answer(
-                        request.method(),
-                        request.uri(),
-                        Value::Null,
-                        |_| {},
-                    ));
+                    return Ok(api
+                        .0
+                        .store
+                        .answer(&request.into_parts().0, Value::Null, |_| {}));
                 }
                 api.answer(request)
                     .await
@@ -198,6 +196,14 @@ impl Api {
         });
     }
 
+    /// Holds back the watch events of one resource, or delivers them again. Kubernetes promises no
+    /// order between the watches of two resources.
+    pub fn set_watches_stalled(&self, plural: &str, is_stalled: bool) {
+        self.0.store.with(plural, |collection| {
+            collection.is_stalled.send_replace(is_stalled)
+        });
+    }
+
     /// Makes the next write of an object fail.
     pub fn fail_next(&self, path: &str, code: u16, details: Value) {
         self.0
@@ -252,14 +258,15 @@ impl Api {
     }
 
     async fn answer(&self, request: Request<Body>) -> Result<Response<Body>, kube::Error> {
-        let (Parts { method, uri, .. }, body) = request.into_parts();
+        let (request, body) = request.into_parts();
+        let Parts { method, uri, .. } = &request;
         let body: Value = serde_json::from_slice(&body.collect_bytes().await?).unwrap_or_default();
         let path = uri.path().strip_prefix(ROOT).unwrap_or(uri.path());
         let query = uri.query().unwrap_or_default();
         let target = Target::parse(uri.path());
         let is_watch = query.contains("watch=true");
         let is_list = target.as_ref().is_some_and(|it| it.name.is_none()) && !is_watch;
-        let injected = self.0.state.lock().inject(&method, path, is_list);
+        let injected = self.0.state.lock().inject(method, path, is_list);
         if injected.is_none() && is_watch {
             return std::future::pending().await;
         }
@@ -281,11 +288,11 @@ impl Api {
             );
         };
         let (head, answer) = injected
-            .unwrap_or_else(|| self.0.store.answer(&method, &uri, body.clone(), admit))
+            .unwrap_or_else(|| self.0.store.answer(&request, body.clone(), admit))
             .into_parts();
         self.0.made.send_modify(|made| {
             made.push(Made {
-                method,
+                method: method.clone(),
                 path: path.to_owned(),
                 body,
                 code: head.status.as_u16(),

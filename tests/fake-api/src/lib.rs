@@ -5,6 +5,7 @@
 
 mod faults;
 mod loopback;
+mod patch;
 mod store;
 
 pub use faults::{Api, Made, has_event, sign};

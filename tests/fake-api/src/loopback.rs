@@ -7,7 +7,8 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -33,13 +34,8 @@ impl Store {
     }
 }
 
-async fn answer(
-    State(store): State<Arc<Store>>,
-    method: Method,
-    uri: Uri,
-    body: Bytes,
-) -> Response {
-    match Target::parse(uri.path()) {
+async fn answer(State(store): State<Arc<Store>>, request: Parts, body: Bytes) -> Response {
+    match Target::parse(request.uri.path()) {
         Some(Target {
             plural: "customresourcedefinitions",
             name: Some(name),
@@ -55,8 +51,7 @@ async fn answer(
             ..
         }) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
         _ => store.answer(
-            &method,
-            &uri,
+            &request,
             serde_json::from_slice(&body).unwrap_or_default(),
             |_| {},
         ),

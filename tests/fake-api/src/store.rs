@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use axum::body::{Body, Bytes};
 use axum::extract::Query;
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
@@ -17,6 +19,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::sleep;
+
+use crate::patch::PatchType;
 
 /// Generates the JSON of the Pod with a number, at a version of the collection.
 pub type PodGenerator = Box<dyn Fn(u32, usize) -> String + Send + Sync>;
@@ -39,6 +43,8 @@ pub struct Collection {
     /// one.
     events: watch::Sender<Vec<Bytes>>,
     written: Instant,
+    /// Whether the watches hold back their events.
+    pub(crate) is_stalled: watch::Sender<bool>,
 }
 
 #[derive(Default, Deserialize)]
@@ -124,6 +130,7 @@ impl Store {
             objects: BTreeMap::new(),
             events: watch::Sender::default(),
             written: Instant::now(),
+            is_stalled: watch::Sender::default(),
         };
         work(
             self.collections
@@ -136,11 +143,11 @@ impl Store {
     /// Answers a request. `admit` may change an object that is about to be updated.
     pub(crate) fn answer(
         &self,
-        method: &Method,
-        uri: &Uri,
+        request: &Parts,
         body: Value,
         admit: impl FnOnce(&mut Value),
     ) -> Response {
+        let Parts { method, uri, .. } = request;
         let found = |object: &Value| respond(StatusCode::OK, object.to_string());
         let Some(target) = Target::parse(uri.path()) else {
             return self
@@ -158,7 +165,7 @@ impl Store {
                 self.list(&target, &parameters)
             };
         }
-        match self.with(target.plural, |it| it.serve(method, &target, body, admit)) {
+        match self.with(target.plural, |it| it.serve(request, &target, body, admit)) {
             Ok(object) if method == Method::POST => {
                 respond(StatusCode::CREATED, object.to_string())
             }
@@ -244,6 +251,16 @@ impl Store {
                 .map(|all| all[sent].clone())?;
             Some((Ok::<_, Infallible>(line), (events, sent + 1)))
         });
+
+        let is_stalled = self.with(plural, |it| it.is_stalled.subscribe());
+        let lines = lines.then(move |line| {
+            let mut is_stalled = is_stalled.clone();
+            async move {
+                drop(is_stalled.wait_for(|is_stalled| !is_stalled).await);
+                line
+            }
+        });
+
         let timeout = Duration::from_secs(parameters.timeout_seconds.unwrap_or(1_800));
         Body::from_stream(lines.take_until(sleep(timeout))).into_response()
     }
@@ -335,11 +352,12 @@ impl Collection {
     /// Answers a request for one object, or for its status.
     fn serve(
         &mut self,
-        method: &Method,
+        request: &Parts,
         target: &Target,
         body: Value,
         admit: impl FnOnce(&mut Value),
     ) -> Result<Value, StatusCode> {
+        let method = &request.method;
         let name = target.name.or(body["metadata"]["name"].as_str());
         let key = Target { name, ..*target }.key();
         let required = if method == Method::DELETE {
@@ -371,27 +389,18 @@ impl Collection {
             }
             "PUT" if target.is_status => object["status"] = body["status"].clone(),
             "PUT" => object = body,
-            "PATCH" => merge(&mut object, body),
+            "PATCH" => {
+                // A UID is immutable, so a patch that names one cannot reach a namesake.
+                let uid = body["metadata"].get("uid");
+                if uid.is_some_and(|uid| *uid != object["metadata"]["uid"]) {
+                    return Err(StatusCode::UNPROCESSABLE_ENTITY);
+                }
+                PatchType::from_header(request.headers.get(CONTENT_TYPE)).apply(&mut object, body);
+            }
             _ => return Err(StatusCode::METHOD_NOT_ALLOWED),
         }
         admit(&mut object);
         Ok(self.put(target.namespace, object))
-    }
-}
-
-/// Applies a JSON merge patch (RFC 7386).
-fn merge(target: &mut Value, patch: Value) {
-    match (target, patch) {
-        (Value::Object(fields), Value::Object(patch)) => {
-            for (name, value) in patch {
-                if value.is_null() {
-                    fields.remove(&name);
-                } else {
-                    merge(fields.entry(name).or_insert(Value::Null), value);
-                }
-            }
-        }
-        (target, patch) => *target = patch,
     }
 }
 
