@@ -64,7 +64,12 @@ impl InMemory {
 
     /// Another replica, restored from a snapshot of this one.
     pub fn restore_copy(&self) -> InMemory {
-        let copy = InMemory::new();
+        self.restore_copy_as("c")
+    }
+
+    /// The same, with this cluster ID.
+    pub fn restore_copy_as(&self, cluster: &str) -> InMemory {
+        let copy = InMemory::with_cluster_id(cluster);
         let revision = self.read(|rows| rows.tables().clock().revision) + 1_000;
         let rows = self.read(|rows| restored_rows(rows.tables(), revision));
 
@@ -144,7 +149,7 @@ impl InMemory {
         let index = rows.tables().clock().revision + 100;
         let applied = rows.apply(&Entry {
             index,
-            term: 1,
+            term: self.0.leads.borrow().unwrap_or(1),
             proposed_at: 1_796_025_600_000,
             commands,
         });

@@ -31,7 +31,7 @@ pub type Slot = (String, u32, Family);
 
 pub struct Cluster {
     pub ledger: InMemory,
-    api: Api,
+    pub api: Api,
     paths: BTreeSet<String>,
     pods: Arc<PodView>,
     /// The number of requests that [`Cluster::list_warnings`] skips.
@@ -109,16 +109,20 @@ impl Cluster {
     }
 
     pub async fn start(&mut self) {
+        self.spawn_bridge(Options::default());
+        sleep(Duration::from_secs(5)).await;
+    }
+
+    pub fn spawn_bridge(&mut self, options: Options) {
         let client = self.api.watching_client();
         let bridge = run(
             self.ledger.clone(),
             client,
-            Options::default(),
+            options,
             Arc::default(),
             self.pods.clone(),
         );
         self.bridge = Some(tokio::spawn(bridge));
-        sleep(Duration::from_secs(5)).await;
     }
 
     pub fn stop(&mut self) {

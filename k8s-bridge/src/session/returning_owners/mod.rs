@@ -4,9 +4,9 @@
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_HISTORIES` their number.
 
 mod cases;
-mod cluster;
+pub(super) mod cluster;
 mod floating;
-mod manifests;
+pub(super) mod manifests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -602,12 +602,13 @@ async fn run_history(
     Ok(())
 }
 
-fn list_seeds() -> std::ops::Range<u64> {
+/// The seeds of so many histories, unless the environment asks for others.
+pub(super) fn list_seeds(count: u64) -> std::ops::Range<u64> {
     let read = |name: &str, default: u64| {
         std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
     };
     let first = read("HOLDFAST_SEED", 1);
-    first..first + read("HOLDFAST_HISTORIES", choose_size(1, 10))
+    first..first + read("HOLDFAST_HISTORIES", count)
 }
 
 /// Each history has this operation, and then a random one.
@@ -629,7 +630,7 @@ async fn check_operation(first: Operation) {
     ];
 
     let mut faults = Vec::new();
-    for seed in list_seeds() {
+    for seed in list_seeds(choose_size(1, 10)) {
         let operations = [first, all[usize::try_from(seed).unwrap() % all.len()]];
         let needs_order = operations
             .iter()

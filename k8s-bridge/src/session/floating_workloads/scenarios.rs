@@ -1,0 +1,269 @@
+//! Chosen histories. The oracle judges them too.
+
+use super::history::History;
+use super::oracle::Fault;
+use super::pool::PoolState::{Deleted, OnlyOn, Open, OptedOut, Small};
+use super::pool::Subnet::{Dmz, Lan, Six};
+use super::step::Change::{
+    AnnotatePod, Evict, FixIps, ForceDelete, ListGate, NamePools, Restart, Scale, SelectNode,
+    SetImage, SetStrategy, Undo,
+};
+use super::step::Step::{
+    self, BeginAtVersion5, Change, ChangeLeader, Create, EditPool, KillAgent, KillNode, RenamePool,
+    Revive, Settle, Upgrade, Wait,
+};
+use super::template::Image::{AwaitsIp, Missing};
+use super::workload::App::{Bare, Db, Ldap, Sip, Web};
+use super::workload::Strategy::{Partition, Recreate, Surge};
+
+impl History {
+    /// Runs the steps until all is at rest. `expected` has the IPs on which each Pod then answers.
+    async fn expect(&mut self, steps: &[Step], expected: &[&str]) {
+        if let Err(fault) = self.run(&[steps, &[Settle]].concat()).await {
+            panic!("{}", self.describe(&fault));
+        }
+
+        let answering = self.list_answering();
+        let fault = Fault {
+            promise: "the Pods answer as the scenario says",
+            evidence: format!("they do not on {expected:?}"),
+        };
+        assert!(answering == expected, "{}", self.describe(&fault));
+    }
+
+    fn list_answering(&self) -> Vec<String> {
+        let of_pods = self.world.list_pods().map(|(_, pod)| {
+            let ips = self.world.gateway.list_answering(pod);
+            ips.iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join(",")
+        });
+        of_pods.collect()
+    }
+
+    fn list_readiness(&self) -> Vec<bool> {
+        self.world
+            .list_pods()
+            .map(|(_, pod)| pod.is_ready)
+            .collect()
+    }
+}
+
+async fn start(steps: &[Step], expected: &[&str]) -> History {
+    let mut history = History::new();
+    history.expect(steps, expected).await;
+    history
+}
+
+const FIRST: &str = "10.3.0.10";
+const SECOND: &str = "10.3.0.11";
+const THIRD: &str = "10.3.0.12";
+
+#[tokio::test(start_paused = true)]
+async fn an_undone_rollout_changes_no_running_pods_ip() {
+    let fixed = ["10.3.0.100", "10.3.0.101"];
+    let hung = ["10.3.0.100", "10.3.0.106"];
+
+    // The upgrade comes while the rollout hangs.
+    for first in [Upgrade, BeginAtVersion5] {
+        let mut history = start(&[first, Create(Db), Change(Db, FixIps(0))], &fixed).await;
+        history
+            .expect(
+                &[Change(Db, FixIps(5)), Change(Db, SetImage(Missing))],
+                &hung,
+            )
+            .await;
+        history
+            .expect(&[Upgrade, Change(Db, Undo), Change(Db, FixIps(0))], &hung)
+            .await;
+        history.expect(&[Change(Db, Evict(1))], &fixed).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_waits_for_the_pool_that_it_names() {
+    for state in [OptedOut, Deleted] {
+        let mut history = start(&[EditPool(Dmz, state), Create(Db)], &[FIRST, SECOND]).await;
+        history
+            .expect(&[Change(Db, NamePools(&[Dmz]))], &["", ""])
+            .await;
+        history
+            .expect(&[EditPool(Dmz, Open)], &["10.3.1.10", "10.3.1.11"])
+            .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_waits_for_room_in_the_pool_that_it_names() {
+    let mut history = start(&[EditPool(Dmz, Small(1)), Create(Db)], &[FIRST, SECOND]).await;
+    history
+        .expect(&[Change(Db, NamePools(&[Dmz]))], &["", ""])
+        .await;
+    history
+        .expect(&[EditPool(Dmz, Open)], &["10.3.1.10", "10.3.1.11"])
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_ip_follows_a_deployment_off_a_dead_node() {
+    for (app, change, ip) in [
+        (Ldap, SetStrategy(Recreate), FIRST),
+        (Web, FixIps(0), "10.3.0.120"),
+    ] {
+        let mut history = start(&[Create(app), Change(app, change)], &[ip]).await;
+        history.expect(&[KillNode(0)], &["", ip]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_cannot_start_yields_to_one_that_runs() {
+    for (app, change, ip) in [(Ldap, ListGate, FIRST), (Web, FixIps(0), "10.3.0.120")] {
+        let mut history = start(&[Create(app), Change(app, change)], &[ip]).await;
+        history
+            .expect(
+                &[
+                    Change(app, SetStrategy(Surge)),
+                    Change(app, SetImage(Missing)),
+                ],
+                &[ip, ""],
+            )
+            .await;
+
+        // After a forced deletion, the Pod that cannot start is the only one for a moment.
+        history.expect(&[Change(app, Evict(0))], &["", ip]).await;
+        history
+            .expect(&[Change(app, ForceDelete(1))], &["", ip])
+            .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_has_started_keeps_the_ip_from_its_rival_through_a_reboot() {
+    let mut history = start(&[Create(Ldap), Change(Ldap, SetImage(AwaitsIp))], &[FIRST]).await;
+    history
+        .expect(&[Change(Ldap, Scale(2))], &[FIRST, ""])
+        .await;
+    history
+        .expect(&[KillNode(0), Wait(6), Revive(0)], &[FIRST, ""])
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_gate_stops_a_rollout_at_the_first_unreachable_pod() {
+    let steps = [
+        EditPool(Lan, OnlyOn(1)),
+        Create(Db),
+        Change(Db, Scale(3)),
+        Change(Db, ListGate),
+        Change(Db, SelectNode(Some(1))),
+    ];
+    let mut history = start(&steps, &[FIRST, SECOND, THIRD]).await;
+
+    history
+        .expect(&[Change(Db, SelectNode(Some(2)))], &[FIRST, SECOND, ""])
+        .await;
+    assert_eq!(history.list_readiness(), [true, true, false]);
+
+    history
+        .expect(&[EditPool(Lan, Open)], &[FIRST, SECOND, THIRD])
+        .await;
+    assert!(
+        history
+            .world
+            .list_pods()
+            .all(|(_, pod)| pod.node == Some(2))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_gate_waits_for_each_family() {
+    let steps = [
+        EditPool(Six, OnlyOn(2)),
+        Create(Db),
+        Change(Db, Scale(1)),
+        Change(Db, ListGate),
+        Change(Db, NamePools(&[Lan, Six])),
+    ];
+    let mut history = start(&steps, &[FIRST]).await;
+    assert_eq!(history.list_readiness(), [false]);
+
+    history
+        .expect(&[EditPool(Six, Open)], &["10.3.0.10,fd03::a"])
+        .await;
+    assert_eq!(history.list_readiness(), [true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_gate_stays_true_while_hosting_stops() {
+    let mut history = start(&[Create(Db), Change(Db, ListGate)], &[FIRST, SECOND]).await;
+    history
+        .expect(&[KillAgent(0), ChangeLeader(20)], &["", SECOND])
+        .await;
+    for state in [OptedOut, Deleted] {
+        history.expect(&[EditPool(Lan, state)], &["", ""]).await;
+    }
+    assert_eq!(history.list_readiness(), [true, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renamed_pool_keeps_its_ips() {
+    let ips = [FIRST, SECOND, THIRD];
+    let mut history = start(&[Create(Db), Settle, Create(Ldap)], &ips).await;
+    history.expect(&[RenamePool(Lan)], &ips).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_asks_while_its_template_does_not_is_served() {
+    let mut history = start(&[Create(Db), Change(Db, NamePools(&[]))], &["", ""]).await;
+    history
+        .expect(&[Change(Db, AnnotatePod(0, &[Lan]))], &[FIRST, ""])
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_below_the_partition_keeps_its_ip_when_the_canary_asks_for_none() {
+    let mut history = start(&[Create(Db)], &[FIRST, SECOND]).await;
+    history
+        .expect(
+            &[
+                Change(Db, SetStrategy(Partition(1))),
+                Change(Db, NamePools(&[])),
+            ],
+            &[FIRST, ""],
+        )
+        .await;
+    history.expect(&[Change(Db, Evict(0))], &[FIRST, ""]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_daemon_set_keeps_one_ip_for_each_node() {
+    let mut history = History::new();
+    history
+        .run(&[EditPool(Lan, Small(3)), Create(Sip), Settle])
+        .await
+        .unwrap();
+    let before = history.list_answering();
+    let before: Vec<&str> = before.iter().map(String::as_str).collect();
+    assert!(
+        [FIRST, SECOND, THIRD].iter().all(|ip| before.contains(ip)),
+        "{before:?}"
+    );
+
+    for _ in 0..2 {
+        history.expect(&[Change(Sip, Restart)], &before).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_direct_grant_skips_the_pools_that_do_not_select_its_node() {
+    let steps = [
+        EditPool(Lan, OnlyOn(1)),
+        EditPool(Dmz, OnlyOn(2)),
+        Settle,
+        Create(Bare),
+        Change(Bare, NamePools(&[Lan, Dmz])),
+        Change(Bare, SelectNode(Some(2))),
+    ];
+    start(&steps, &["10.3.1.10"]).await;
+}
