@@ -37,6 +37,11 @@ mod paths_of_dfcd73b {
     include!("releases/dfcd73b/paths.rs");
 }
 
+#[allow(unused_imports, deprecated, reason = "that they resolve is the test")]
+mod paths_of_35af071 {
+    include!("releases/35af071/paths.rs");
+}
+
 use std::path::{Path, PathBuf};
 
 const FIRST_FORMAT: &str = "19a7e00";
