@@ -1,83 +1,90 @@
-//! The public structs, enums and traits of a workspace, as its source defines them.
+//! The public structs, enums and traits of a workspace, read after the expansion of all macros.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result};
-use syn::{
-    Attribute, Field, Fields, GenericArgument, Item, ItemEnum, Member, PathArguments, TraitItem,
-    Type, Visibility,
-};
-use toml::Table;
-use xshell::Shell;
+use anyhow::{Context, Result, ensure};
+use syn::{Attribute, Fields, Item, ItemEnum, Member, TraitItem, Type, UseTree, Visibility};
 
-/// The crate whose code is generated from protobuf.
-pub const API: &str = "holdfast_api";
+/// The code that is generated from protobuf. All of it is public, but no `paths.rs` lists it.
+const GENERATED: &str = "holdfast_api::generated::";
 
 #[derive(Default)]
-pub struct Definitions(Vec<Definition>);
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    /// A struct or a variant that another crate can build by naming all its fields.
-    Constructible,
-    Trait,
-    Other,
-}
-
-/// A member that a program would now have to name.
-pub struct Addition<'a> {
-    pub path: &'a str,
-    pub kind: Kind,
-    pub member: &'a str,
+pub struct Definitions {
+    all: Vec<Definition>,
+    /// Each other name of a type, with the name that it stands for.
+    aliases: Vec<(String, String)>,
 }
 
 struct Definition {
-    /// The crate, any inline modules, and the name. A type keeps it when it moves to another file,
-    /// so two types may have the same.
-    path: String,
-    kind: Kind,
-    /// The fields, or a trait's items that have no default.
+    /// The crate and the modules in which it is defined.
+    module: String,
+    name: String,
+    /// The fields, the variants, or a trait's items that have no default.
     members: BTreeSet<String>,
-    /// The paths of the types in its fields or variants. Imports are not resolved, because
-    /// generated code has none.
-    contents: Vec<String>,
+    /// Whether a program may rely on having named all members.
+    is_exhaustive: bool,
+    variants: Vec<Definition>,
+}
+
+impl Definition {
+    fn library(&self) -> &str {
+        self.module.split("::").next().unwrap_or_default()
+    }
+
+    fn list_breaks(&self, later: &Definition) -> Vec<String> {
+        let path = format!("{}::{}", self.module, self.name);
+        let mut breaks = Vec::new();
+        if self.is_exhaustive {
+            let gained = later.members.difference(&self.members);
+            breaks.extend(gained.map(|member| format!("`{path}` has gained `{member}`")));
+            if breaks.is_empty() && !later.is_exhaustive {
+                breaks.push(format!("`{path}` is no longer exhaustive"));
+            }
+        }
+
+        for variant in &self.variants {
+            match later
+                .variants
+                .iter()
+                .find(|other| other.name == variant.name)
+            {
+                Some(other) => breaks.extend(variant.list_breaks(other)),
+                None => breaks.push(format!("`{path}` has lost `{}`", variant.name)),
+            }
+        }
+        breaks
+    }
 }
 
 impl Definitions {
-    /// Reads the source of each crate in `[workspace.dependencies]`.
-    pub fn read_workspace(sh: &Shell) -> Result<Definitions> {
-        let manifest: Table = sh.read_file("Cargo.toml")?.parse()?;
-        let dependencies = manifest["workspace"]["dependencies"]
-            .as_table()
-            .context("Cargo.toml has no dependencies")?;
+    /// Reads a directory with the expanded source of each library.
+    pub fn read(directory: &Path) -> Result<Definitions> {
+        let entries = directory.read_dir().with_context(|| {
+            format!(
+                "cannot read {}: after `cargo clean`, it is written again",
+                directory.display()
+            )
+        })?;
 
         let mut definitions = Definitions::default();
-        for (name, dependency) in dependencies {
-            if let Some(folder) = dependency.get("path").and_then(toml::Value::as_str) {
-                let source = sh.current_dir().join(folder).join("src");
-                definitions.read_source(&source, &name.replace('-', "_"))?;
-            }
+        for entry in entries {
+            let path = entry?.path();
+            // `pin!` expands to unstable syntax.
+            let source = fs::read_to_string(&path)?.replace("super let ", "let ");
+            ensure!(
+                !source.is_empty(),
+                "rustc has not written {}",
+                path.display()
+            );
+
+            let file = syn::parse_file(&source)
+                .with_context(|| format!("cannot parse {}", path.display()))?;
+            let library = path.file_stem().unwrap_or_default().display().to_string();
+            definitions.add_items(&file.items, &library);
         }
         Ok(definitions)
-    }
-
-    /// Adds the messages in the output of the API's build script, which has a file for each package.
-    pub fn read_generated(&mut self, directory: &Path) -> Result<()> {
-        for entry in directory
-            .read_dir()
-            .context("cannot find the API's generated code")?
-        {
-            let entry = entry?;
-            let name = entry.file_name().display().to_string();
-
-            if let Some(package) = name.strip_prefix("holdfast.") {
-                let module = package.trim_end_matches(".rs").replace('.', "::");
-                self.read_source(&entry.path(), &format!("{API}::{module}"))?;
-            }
-        }
-        Ok(())
     }
 
     /// Drops the types that a release's `paths.rs` does not import.
@@ -85,97 +92,81 @@ impl Definitions {
         let mut public = BTreeSet::new();
         for import in public_paths.split(" use ").skip(1) {
             let mut words = import.split(|c: char| !c.is_alphanumeric() && c != '_');
-            let library = words.next();
-            public.extend(words.map(|name| (library, Some(name))));
+            let library = words.next().unwrap_or_default();
+            public.extend(words.map(|name| (library, name)));
         }
 
-        self.0.retain(|Definition { path, .. }| {
-            let mut segments = path.split("::");
-            let library = segments.next();
-            let name = segments.find(|segment| segment.starts_with(char::is_uppercase));
-            public.contains(&(library, name))
+        self.all.retain(|definition| {
+            definition.module.starts_with(GENERATED)
+                || public.contains(&(definition.library(), &definition.name))
         });
     }
 
-    /// The paths of the roots, and of all types that they contain at any depth.
-    pub fn collect_contents(&self, is_root: fn(&str) -> bool) -> BTreeSet<&str> {
-        let paths = self.0.iter().map(|definition| definition.path.as_str());
-        let mut pending: Vec<&str> = paths.filter(|path| is_root(path)).collect();
-
-        let mut found = BTreeSet::new();
-        while let Some(path) = pending.pop() {
-            if found.insert(path) {
-                let contents = self.find(path).flat_map(|definition| &definition.contents);
-                pending.extend(contents.map(String::as_str));
+    /// Describes each member that a program would have to name in `later`.
+    pub fn list_breaks(&self, later: &Definitions) -> Vec<String> {
+        let mut breaks = Vec::new();
+        for before in &self.all {
+            match later.find_successor(before) {
+                Some(after) => breaks.extend(before.list_breaks(after)),
+                None => breaks.push(format!("`{}::{}` is gone", before.module, before.name)),
             }
         }
-        found
+        breaks.sort();
+        breaks
     }
 
-    /// Lists what `later` adds to the traits, and to the constructible structs and variants.
-    pub fn list_additions<'a>(&'a self, later: &'a Definitions) -> Vec<Addition<'a>> {
-        let mut additions = Vec::new();
-        for before in self.0.iter().filter(|before| before.kind != Kind::Other) {
-            // Of several types with its path, the most similar one is this type.
-            let after = later
-                .find(&before.path)
-                .min_by_key(|after| (&after.members ^ &before.members).len());
-            let Some(after) = after else { continue };
-
-            for member in after.members.difference(&before.members) {
-                additions.push(Addition {
-                    path: &before.path,
-                    kind: before.kind,
-                    member,
-                });
-            }
-        }
-        additions
-    }
-
-    fn find(&self, path: &str) -> impl Iterator<Item = &Definition> {
-        self.0
+    /// A type may have moved, or have left its name to an alias. Of several candidates, it is the
+    /// nearest, and then the most similar.
+    fn find_successor(&self, before: &Definition) -> Option<&Definition> {
+        let aliases = self
+            .aliases
             .iter()
-            .filter(move |definition| definition.path == path)
-    }
+            .filter(|(alias, _)| *alias == before.name);
+        let names: Vec<_> = aliases
+            .map(|(_, name)| name)
+            .chain([&before.name])
+            .collect();
 
-    /// Reads a file, or all files below a directory.
-    fn read_source(&mut self, path: &Path, module: &str) -> Result<()> {
-        if path.is_dir() {
-            for entry in path.read_dir()? {
-                self.read_source(&entry?.path(), module)?;
-            }
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            let file = syn::parse_file(&fs::read_to_string(path)?)
-                .with_context(|| format!("cannot parse {}", path.display()))?;
-            self.add_items(&file.items, module);
-        }
-        Ok(())
+        let candidates = self.all.iter().filter(|after| names.contains(&&after.name));
+        candidates.min_by_key(|after| {
+            let has_moved = after.module != before.module || after.name != before.name;
+            let has_left_crate = after.library() != before.library();
+            (
+                has_moved,
+                has_left_crate,
+                (&after.members ^ &before.members).len(),
+            )
+        })
     }
 
     fn add_items(&mut self, items: &[Item], module: &str) {
         for item in items {
             match item {
-                Item::Struct(item) if is_public(&item.vis) => {
-                    let has_public_fields = item.fields.iter().all(|field| is_public(&field.vis));
-                    self.0.push(Definition {
-                        path: format!("{module}::{}", item.ident),
-                        kind: if has_public_fields {
-                            classify_by_attributes(&item.attrs)
-                        } else {
-                            Kind::Other
-                        },
-                        members: list_field_names(&item.fields),
-                        contents: list_field_types(item.fields.iter(), module),
-                    });
-                }
-                Item::Enum(item) if is_public(&item.vis) => self.add_enum(item, module),
-                Item::Trait(item) if is_public(&item.vis) => self.0.push(Definition {
-                    path: format!("{module}::{}", item.ident),
-                    kind: Kind::Trait,
-                    members: item.items.iter().filter_map(name_if_required).collect(),
-                    contents: Vec::new(),
+                Item::Struct(item) if is_public(&item.vis) => self.all.push(Definition {
+                    module: module.to_owned(),
+                    name: item.ident.to_string(),
+                    members: list_field_names(&item.fields),
+                    is_exhaustive: is_exhaustive(&item.attrs)
+                        && item.fields.iter().all(|field| is_public(&field.vis)),
+                    variants: Vec::new(),
                 }),
+                Item::Enum(item) if is_public(&item.vis) => self.add_enum(item, module),
+                Item::Trait(item) if is_public(&item.vis) => self.all.push(Definition {
+                    module: module.to_owned(),
+                    name: item.ident.to_string(),
+                    members: item.items.iter().filter_map(name_if_required).collect(),
+                    is_exhaustive: true,
+                    variants: Vec::new(),
+                }),
+                Item::Type(item) if is_public(&item.vis) => {
+                    if let Type::Path(target) = &*item.ty
+                        && let Some(last) = target.path.segments.last()
+                    {
+                        self.aliases
+                            .push((item.ident.to_string(), last.ident.to_string()));
+                    }
+                }
+                Item::Use(item) if is_public(&item.vis) => self.add_renames(&item.tree),
                 Item::Mod(item) => {
                     if let Some((_, items)) = &item.content {
                         self.add_items(items, &format!("{module}::{}", item.ident));
@@ -187,35 +178,46 @@ impl Definitions {
     }
 
     fn add_enum(&mut self, item: &ItemEnum, module: &str) {
-        let path = format!("{module}::{}", item.ident);
-        for variant in &item.variants {
-            self.0.push(Definition {
-                path: format!("{path}::{}", variant.ident),
-                kind: classify_by_attributes(&variant.attrs),
+        let variants: Vec<_> = item
+            .variants
+            .iter()
+            .map(|variant| Definition {
+                module: format!("{module}::{}", item.ident),
+                name: variant.ident.to_string(),
                 members: list_field_names(&variant.fields),
-                contents: Vec::new(),
-            });
-        }
+                is_exhaustive: is_exhaustive(&variant.attrs),
+                variants: Vec::new(),
+            })
+            .collect();
 
-        let fields = item.variants.iter().flat_map(|variant| &variant.fields);
-        self.0.push(Definition {
-            path,
-            kind: Kind::Other,
-            members: BTreeSet::new(),
-            contents: list_field_types(fields, module),
+        self.all.push(Definition {
+            module: module.to_owned(),
+            name: item.ident.to_string(),
+            members: variants
+                .iter()
+                .map(|variant| variant.name.clone())
+                .collect(),
+            is_exhaustive: is_exhaustive(&item.attrs),
+            variants,
         });
+    }
+
+    fn add_renames(&mut self, tree: &UseTree) {
+        match tree {
+            UseTree::Path(path) => self.add_renames(&path.tree),
+            UseTree::Group(group) => group.items.iter().for_each(|tree| self.add_renames(tree)),
+            UseTree::Rename(item) => self
+                .aliases
+                .push((item.rename.to_string(), item.ident.to_string())),
+            _ => {}
+        }
     }
 }
 
-fn classify_by_attributes(attributes: &[Attribute]) -> Kind {
-    let is_non_exhaustive = attributes
+fn is_exhaustive(attributes: &[Attribute]) -> bool {
+    !attributes
         .iter()
-        .any(|attribute| attribute.path().is_ident("non_exhaustive"));
-    if is_non_exhaustive {
-        Kind::Other
-    } else {
-        Kind::Constructible
-    }
+        .any(|attribute| attribute.path().is_ident("non_exhaustive"))
 }
 
 fn name_if_required(item: &TraitItem) -> Option<String> {
@@ -237,32 +239,4 @@ fn list_field_names(fields: &Fields) -> BTreeSet<String> {
 
 fn is_public(visibility: &Visibility) -> bool {
     matches!(visibility, Visibility::Public(_))
-}
-
-/// The paths of the fields' types and of their type arguments, resolved from `module`.
-fn list_field_types<'a>(fields: impl Iterator<Item = &'a Field>, module: &str) -> Vec<String> {
-    let mut pending: Vec<&Type> = fields.map(|field| &field.ty).collect();
-    let mut paths = Vec::new();
-
-    while let Some(next) = pending.pop() {
-        let Type::Path(named) = next else { continue };
-        let mut path: Vec<String> = module.split("::").map(str::to_owned).collect();
-
-        for segment in &named.path.segments {
-            if segment.ident == "super" {
-                path.pop();
-            } else {
-                path.push(segment.ident.to_string());
-            }
-
-            if let PathArguments::AngleBracketed(arguments) = &segment.arguments {
-                pending.extend(arguments.args.iter().filter_map(|argument| match argument {
-                    GenericArgument::Type(inner) => Some(inner),
-                    _ => None,
-                }));
-            }
-        }
-        paths.push(path.join("::"));
-    }
-    paths
 }

@@ -9,23 +9,26 @@ const LIBRARY: &str = "
     pub enum Owner { Named { name: u8 } }
     pub struct Options { pub size: u8 }
     #[non_exhaustive] pub struct Limits { pub size: u8 }
+    #[non_exhaustive] pub enum Obstacle { Full { size: u8 } }
+    macro_rules! kinds { ($($kind:ident)*) => { pub enum Key { $($kind,)* } } }
+    kinds!(Pool);
     pub struct Store { size: u8 }
     mod private { pub struct Cache { pub size: u8 } }
     pub fn open(_: u8) {}";
 
-const PUBLIC_PATHS: &str =
-    "{ use holdfast_statemachine::{Action, Limits, Options, Owner, Reason, Replica, Row, Store}; }";
+const PUBLIC_PATHS: &str = "{ use holdfast_statemachine::{Action, Key, Limits, Obstacle, Options, Owner, Reason, Replica, Row, Store}; }";
 
 /// As prost generates them. The program uses none of these.
 const MESSAGES: &str = "
-    pub struct ProposeRequest { pub commands: ::prost::alloc::vec::Vec<Command> }
-    pub struct Command { pub action: ::core::option::Option<command::Kind> }
-    pub mod command { pub enum Kind { Grant(super::Grant) } }
+    pub struct Response { pub action: ::core::option::Option<response::Kind> }
+    pub mod response { pub enum Kind { Grant(super::Grant) } }
+    pub mod request { pub enum Kind { Grant(super::Grant) } }
     pub struct Grant { }
-    pub struct ProposeResponse { pub grant: ::core::option::Option<Grant> }
-    pub struct SessionRequest { pub request: ::core::option::Option<session_request::Request> }
-    pub mod session_request { pub enum Request { Report(super::NodeReport) } }
-    pub struct NodeReport { }";
+    #[non_exhaustive] pub struct Vitals { }";
+
+const API: &str = r#"
+    mod generated { pub mod v1 { include!(concat!(env!("OUT_DIR"), "/holdfast.v1.rs")); } }
+    pub use generated::*;"#;
 
 const BUILD_SCRIPT: &str = r#"fn main() {
     std::fs::copy("messages", std::env::var("OUT_DIR").unwrap() + "/holdfast.v1.rs").unwrap();
@@ -53,7 +56,7 @@ fn write_workspace(sh: &Shell, library: &str, messages: &str) {
     sh.write_file("Cargo.toml", WORKSPACE).unwrap();
     sh.write_file("Cargo.lock", "version = 4").unwrap();
     for (name, source, dependency) in [
-        ("api", "", ""),
+        ("api", API, ""),
         ("statemachine", library, "holdfast-api.workspace = true"),
         ("server", PROGRAM, "holdfast-statemachine.workspace = true"),
     ] {
@@ -95,7 +98,6 @@ impl Changed {
 
         let release = checkout.clone();
         release.change_dir("release");
-        write_workspace(&release, LIBRARY, MESSAGES);
         Changed {
             checkout,
             release,
@@ -103,161 +105,95 @@ impl Changed {
         }
     }
 
-    fn find_breaks(&self, listed: &[&str]) -> Result<Vec<String>> {
-        self.release.write_file("Cargo.toml", WORKSPACE).unwrap();
-        find_breaks(&self.checkout, &self.release, PUBLIC_PATHS, listed)
+    fn find_breaks(&self) -> Result<Vec<String>> {
+        write_workspace(&self.release, LIBRARY, MESSAGES);
+        find_breaks(&self.checkout, &self.release, PUBLIC_PATHS)
     }
 }
 
-const TYPES: [&str; 12] = [
-    "holdfast_api::v1::Grant",
-    "holdfast_api::v1::NodeReport",
-    "holdfast_api::v1::ProposeRequest",
-    "holdfast_api::v1::ProposeResponse",
-    "holdfast_api::v1::SessionRequest",
-    "holdfast_statemachine::Action",
-    "holdfast_statemachine::Options",
-    "holdfast_statemachine::Owner",
-    "holdfast_statemachine::Reason",
-    "holdfast_statemachine::Replica",
-    "holdfast_statemachine::Row",
-    "holdfast_statemachine::Service",
-];
-
 #[test]
-fn additions_that_no_program_notices_need_no_list() {
+fn changes_that_no_program_notices_are_accepted() {
     let changed = Changed::new(&[
         ("pub fn open", "pub fn close() {} pub fn open"),
         ("Service {", "Service { fn b() {}"),
-        ("Replica {", "Replica { fn b() {}"),
         ("Limits {", "Limits { pub b: u8,"),
+        ("Obstacle {", "Obstacle { B,"),
+        ("Vitals {", "Vitals { pub b: u8,"),
         ("Store {", "Store { pub b: u8,"),
         ("Cache {", "Cache { pub b: u8,"),
+        (
+            "pub struct Options",
+            "pub type Options = Settings; pub struct Settings",
+        ),
+        (
+            "pub trait Replica { }",
+            "pub use moved::Peer as Replica; mod moved { pub trait Peer { } }",
+        ),
     ]);
 
-    assert_eq!(changed.find_breaks(&[]).unwrap(), [""; 0]);
+    assert_eq!(changed.find_breaks().unwrap(), [""; 0]);
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
-fn a_format_may_grow_only_if_it_is_listed_itself() {
+fn no_exhaustive_type_may_grow_even_if_no_released_crate_notices() {
     let changed = Changed::new(&[
-        ("Row {", "Row { pub b: u8,"),
-        ("Action {", "Action { B { b: u8 }, C,"),
-        ("ProposeResponse {", "ProposeResponse { pub b: u8,"),
-        ("NodeReport {", "NodeReport { pub b: u8,"),
-        ("SessionRequest {", "SessionRequest { pub b: u8,"),
-    ]);
-    let nested = Changed::new(&[("Reason {", "Reason { B,")]);
-
-    for (changed, name, count) in [
-        (&changed, "Row", 3),
-        (&changed, "Action", 1),
-        (&changed, "ProposeResponse", 1),
-        (&changed, "NodeReport", 1),
-        (&changed, "SessionRequest", 1),
-        (&nested, "Reason", 1),
-    ] {
-        let others: Vec<&str> = TYPES
-            .into_iter()
-            .filter(|path| !path.ends_with(name))
-            .collect();
-        assert_eq!(changed.find_breaks(&others).unwrap().len(), count, "{name}");
-    }
-    assert_eq!(changed.find_breaks(&TYPES).unwrap(), [""; 0]);
-    assert_eq!(nested.find_breaks(&TYPES).unwrap(), [""; 0]);
-}
-
-#[test]
-fn no_list_allows_a_required_method_or_a_field_in_a_request_or_in_options() {
-    let changed = Changed::new(&[
-        ("Service {", "Service { fn b();"),
+        ("Response {", "Response { pub b: u8,"),
+        (
+            "response { pub enum Kind {",
+            "response { pub enum Kind { B,",
+        ),
+        ("pub struct Grant", "#[non_exhaustive] pub struct Grant"),
+        ("kinds!(Pool", "kinds!(Pool B"),
+        ("Full {", "Full { b: u8,"),
+        (
+            "pub struct Options {",
+            "pub type Options = Settings; pub struct Settings { b: u8,",
+        ),
+        ("Owner { Named", "Owner { B"),
         ("Replica {", "Replica { fn b();"),
-        ("Named {", "Named { b: u8,"),
-        ("Options {", "Options { b: u8,"),
-        ("ProposeRequest {", "ProposeRequest { pub b: u8,"),
-        ("Grant {", "Grant { pub b: u8,"),
+        ("pub struct Store", "struct Store"),
     ]);
+    let expected = [
+        "`holdfast_api::generated::v1::Grant` is no longer exhaustive",
+        "`holdfast_api::generated::v1::Response` has gained `b`",
+        "`holdfast_api::generated::v1::response::Kind` has gained `B`",
+        "`holdfast_statemachine::Key` has gained `B`",
+        "`holdfast_statemachine::Obstacle::Full` has gained `b`",
+        "`holdfast_statemachine::Options` has gained `b`",
+        "`holdfast_statemachine::Owner` has gained `B`",
+        "`holdfast_statemachine::Owner` has lost `Named`",
+        "`holdfast_statemachine::Replica` has gained `b`",
+        "`holdfast_statemachine::Store` is gone",
+    ];
 
-    let breaks = changed.find_breaks(&TYPES).unwrap();
-    assert_eq!(breaks.len(), 6, "{breaks:#?}");
-    for (found, name) in breaks.iter().zip([
-        "Service",
-        "Replica",
-        "Owner",
-        "Options",
-        "ProposeRequest",
-        "Grant",
-    ]) {
-        assert!(found.contains(name), "{found}");
+    // The second time, Cargo does not compile today's libraries.
+    for _ in 0..2 {
+        assert_eq!(changed.find_breaks().unwrap(), expected);
     }
 }
 
 #[test]
 #[ignore = "slow: .ci/run runs it"]
-fn no_list_allows_another_change() {
+fn every_error_in_a_released_crate_is_a_break() {
     for change in [
+        ("Row {", "Row { pub b: u8,"),
+        ("Reason {", "Reason { B,"),
+        ("Service {", "Service { fn b();"),
         ("pub a: u8", "pub a: u16"),
-        ("pub a: u8", "pub b: u8"),
         ("_: u8", "_: u8, _: u8"),
         ("pub fn open", "fn open"),
-        ("pub enum Reason", "#[non_exhaustive] pub enum Reason"),
     ] {
-        let breaks = Changed::new(&[change]).find_breaks(&TYPES).unwrap();
-        assert!(!breaks.is_empty(), "{change:?}");
+        let breaks = Changed::new(&[change]).find_breaks().unwrap();
+        assert!(breaks[0].starts_with("error"), "{change:?}: {breaks:?}");
     }
 }
 
 #[test]
-fn an_error_in_todays_library_is_not_taken_for_a_listed_one() {
-    let error = Changed::new(&[("open(_: u8) {}", "open(_: u8) { Row {}; }")])
-        .find_breaks(&TYPES)
-        .unwrap_err();
+fn an_error_in_todays_library_is_not_taken_for_a_break() {
+    let changed = Changed::new(&[("open(_: u8) {}", "open(_: u8) { Row {}; }")]);
+    let error = changed.find_breaks().unwrap_err().to_string();
     assert!(
-        error
-            .to_string()
-            .contains("statemachine/Cargo.toml does not compile"),
-        "{error}"
-    );
-}
-
-#[test]
-fn a_namesake_in_another_crate_is_not_listed() {
-    assert!(refers_to(
-        "holdfast_api::v1::Settings",
-        "holdfast_api::v1::Settings"
-    ));
-    assert!(refers_to(
-        "holdfast_bridge::holdfast_k8s_objects::Pod",
-        "holdfast_k8s_objects::Pod"
-    ));
-    assert!(!refers_to(
-        "holdfast_node::Settings",
-        "holdfast_api::v1::Settings"
-    ));
-}
-
-#[test]
-fn only_formats_of_the_next_release_are_listed() {
-    let list = |path| {
-        format!("{HEADING}\n\n- `{path}`: the field `b`\n\n### Other\n\n- `holdfast_raft::Other`\n")
-    };
-    let changelog = |next: &str| {
-        format!(
-            "# Changelog\n\n## 2\n\n{next}\n## 1\n\n{}",
-            list("holdfast_raft::Old")
-        )
-    };
-    assert_eq!(
-        parse_extended_types(&changelog(&list("holdfast_api::v1::Pool"))).unwrap(),
-        ["holdfast_api::v1::Pool"]
-    );
-    assert!(parse_extended_types(&changelog("")).unwrap().is_empty());
-    let error = parse_extended_types(&changelog(&list("holdfast_node::Options"))).unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("`holdfast_node::Options` is no wire or stored format"),
+        error.contains("statemachine/Cargo.toml does not compile"),
         "{error}"
     );
 }
