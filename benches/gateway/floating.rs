@@ -1,4 +1,5 @@
-//! A floating IP: how soon it answers after its Pod has moved, and its TCP throughput.
+//! A floating IP: how soon it answers after its Pod has moved, how soon the Pod's readiness gate is
+//! true, and its TCP throughput.
 //!
 //! The references for the throughput are two Pods with the same kind of link behind the CNI's
 //! masquerade: one on the same Node, and one on a Node without an agent. All take short turns.
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 
 use crate::throughput::{SERVER, add_bare_nodes, measure_gigabits, median};
 
+const GATE: &str = "holdfast.dev/floating-ip";
 const FLOATING: IpAddr = of_pools(50)[V4];
 /// The Pod alternates between these Nodes, in the namespace of their Pod `b`.
 const HOMES: [u8; 2] = [1, 2];
@@ -32,7 +34,7 @@ pub fn run(lab: &mut Lab, is_quick: bool) -> Vec<(String, String)> {
     add_bare_nodes();
     create_set(lab);
 
-    let mut rows = vec![measure_starts(lab, starts)];
+    let mut rows = measure_starts(lab, starts).to_vec();
     Route::new(POD, SERVER, V4).expect_source(FLOATING);
 
     let outbound = || measure_upload(connect_from(POD, FLOATING));
@@ -76,6 +78,7 @@ fn schedule_pod(lab: &Lab, node: u8) {
     });
     let spec = json!({
         "nodeName": Host::Node(node).to_string(),
+        "readinessGates": [{"conditionType": GATE}],
         "containers": [{"name": "only", "image": "none"}],
     });
     lab.objects
@@ -84,19 +87,28 @@ fn schedule_pod(lab: &Lab, node: u8) {
 
 /// The status follows the deletion and the scheduling at once, so each time includes the IP's move.
 /// A real kubelet would give that a head start.
-fn measure_starts(lab: &Lab, starts: usize) -> (String, String) {
+fn measure_starts(lab: &Lab, starts: usize) -> [(String, String); 2] {
     let mut times = Vec::new();
     for node in HOMES.into_iter().cycle().take(starts) {
         if !times.is_empty() {
             lab.objects.delete(Kind::Pod, "db-0");
         }
         schedule_pod(lab, node);
-        times.push(measure_first_answer(lab, Host::Pod(node, 'b')));
+        times.push(measure_start(lab, Host::Pod(node, 'b')));
     }
 
+    let (answers, gates) = times.into_iter().unzip();
+    [
+        describe_times("its floating IP answers", answers),
+        describe_times("its readiness gate is true", gates),
+    ]
+}
+
+fn describe_times(event: &str, mut times: Vec<Duration>) -> (String, String) {
+    let starts = times.len();
     times.sort_unstable();
     (
-        format!("From a Pod's `status.podIP` until its floating IP answers ({starts} Pods)"),
+        format!("From a Pod's `status.podIP` until {event} ({starts} Pods)"),
         format!(
             "p50 {:.0?}, at worst {:.0?}",
             times[starts / 2],
@@ -106,7 +118,8 @@ fn measure_starts(lab: &Lab, starts: usize) -> (String, String) {
 }
 
 /// Writes the Pod's status, and sends datagrams from behind the router until one comes back.
-fn measure_first_answer(lab: &Lab, pod: Host) -> Duration {
+/// Returns the time until then, and that until the gate is true as well.
+fn measure_start(lab: &Lab, pod: Host) -> (Duration, Duration) {
     let route = Route::new(Host::Outside, pod, V4);
     let [client, server] = route.udp_sockets(PORT).expect("the port is free");
     client.connect((FLOATING, PORT)).expect("it has a route");
@@ -124,7 +137,17 @@ fn measure_first_answer(lab: &Lab, pod: Host) -> Duration {
         }
         client.recv(&mut [0]).is_ok()
     });
-    began.elapsed()
+    let answered = began.elapsed();
+
+    // Asking the API server any sooner would take CPU from the move.
+    as_soon_as("the gate is true", || is_gate_true(lab));
+    (answered, began.elapsed())
+}
+
+fn is_gate_true(lab: &Lab) -> bool {
+    let pod = lab.objects.get(Kind::Pod, "db-0");
+    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.any(|condition| condition["type"] == GATE && condition["status"] == "True")
 }
 
 /// Returns a row for each reference.
