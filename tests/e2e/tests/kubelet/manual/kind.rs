@@ -60,6 +60,50 @@ fn the_first_example_reaches_a_pod_before_and_after_it_moves(KindReader(reader):
         done"#,
     );
     check_downward_api(reader);
+    check_gate_stops_drain(reader);
+}
+
+/// Drains all Pods from the only Node that their pool selects.
+fn check_gate_stops_drain(reader: &Reader) {
+    const DRAIN: &str = "kubectl drain node1 --pod-selector app=db";
+
+    reader.run_on_router(
+        r#"set -ex
+        kubectl uncordon node1
+        kubectl cordon node2 node3
+        kubectl rollout restart statefulset/db
+        kubectl rollout status statefulset/db --timeout=3m
+        kubectl uncordon node2 node3
+        kubectl patch externalippool lan --type=merge \
+            -p '{"spec": {"nodeSelector": {"matchLabels": {"kubernetes.io/hostname": "node1"}}}}'
+        kubectl create poddisruptionbudget db --selector app=db --max-unavailable 1
+        kubectl wait poddisruptionbudget/db --for=condition=DisruptionAllowed"#,
+    );
+
+    // The second drain begins once nothing but the gate keeps the first Pod from being ready.
+    reader.run_on_router(&format!(
+        r#"set -ex
+        if {DRAIN} --timeout=30s; then exit 1; fi
+        moved=$(kubectl get pods -l app=db --field-selector spec.nodeName!=node1 -o name)
+        kubectl wait "$moved" --for=condition=ContainersReady --timeout=2m
+        kubectl get "$moved" -o jsonpath='{{.status.conditions[?(@.type=="holdfast.dev/floating-ip")]}}' |
+            grep 'does not select the Node.*"status":"False"'
+
+        if refusal=$({DRAIN} --timeout=10s 2>&1); then exit 1; fi
+        echo "$refusal" | grep 'disruption budget'
+        for pod in 0 1 2; do
+            [ pod/db-$pod = "$moved" ] || [ "$(curl -sS --max-time 5 172.18.200.1$pod)" = db-$pod ]
+        done"#
+    ));
+
+    // A Pod that is ready answers at once.
+    reader.run_on_router(&format!(
+        r#"set -ex
+        kubectl patch externalippool lan --type=merge -p '{{"spec": {{"nodeSelector": {{"matchLabels": null}}}}}}'
+        {DRAIN} --timeout=3m
+        kubectl rollout status statefulset/db --timeout=2m
+        for pod in 0 1 2; do [ "$(curl -sS --max-time 5 172.18.200.1$pod)" = db-$pod ]; done"#
+    ));
 }
 
 /// Runs the page's recipe, with `echo` in the place of Redis.
@@ -67,8 +111,9 @@ fn check_downward_api(reader: &Reader) {
     let page = include_str!("../../../../../docs/floating-ips.md");
     let recipe = page
         .split("```")
-        .find_map(|block| block.strip_prefix("yaml\n"))
-        .expect("the page has a manifest");
+        .filter_map(|block| block.strip_prefix("yaml\n"))
+        .find(|manifest| manifest.contains("downwardAPI"))
+        .expect("the page has the recipe");
     let spec = recipe
         .replace("redis:8", "busybox:1.37")
         .replace("exec redis-server", "echo");
