@@ -57,7 +57,7 @@ impl Ledger {
         Some(Barred::NotFloating { pool: pool.clone() })
     }
 
-    /// Why a reservation gets no address from any of its pools: R5.4, R29.2.
+    /// Why a reservation gets no address from any of its pools: R5.4, R29.2, R29.20.
     pub(super) fn find_unusable_pools(
         &self,
         id: &StatefulSetId,
@@ -69,11 +69,23 @@ impl Ledger {
             .filter(|pool| !self.tables().pools().contains_key(pool))
             .cloned()
             .collect();
-        if unknown.is_empty() {
-            self.find_closed_pool(&named).map(Waiting::Barred)
-        } else {
-            Some(Waiting::UnknownPool { pools: unknown })
+        if !unknown.is_empty() {
+            return Some(Waiting::UnknownPool { pools: unknown });
         }
+
+        let closed = self.find_closed_pool(&named).map(Waiting::Barred);
+        closed.or_else(|| named.iter().find_map(|pool| self.find_pending_rename(pool)))
+    }
+
+    /// Why a floating pool has no ranges yet, if it may be about to inherit them: R29.20.
+    fn find_pending_rename(&self, pool: &PoolId) -> Option<Waiting> {
+        let row = self.tables().pools().get(pool)?;
+        let (_, why) = row.waiting.as_ref()?;
+
+        let may_inherit =
+            pool.kind == PoolKind::ExternalIpPool && rules::inherits_deleted_pools(self.now.rules);
+        let is_pending = row.ranges.is_empty() && matches!(why, Waiting::PoolOverlap { .. });
+        (may_inherit && is_pending).then(|| why.clone())
     }
 
     /// Gives a Pod floating IPs unless it has them, and records where it runs: R29.3 to R29.6.

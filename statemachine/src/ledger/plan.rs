@@ -199,18 +199,20 @@ impl Ledger {
                 existing_block: existing,
             };
             for (ordinal, addresses) in holdings.superseded(family) {
+                // After an undo, the next Pod must get what the present one has: R29.19.
+                let pinned = (id.is_floating() && self.pins_floating_ips())
+                    .then(|| self.address_used_by_pod(id, *ordinal, family))
+                    .flatten();
                 let existing = part.current.get(*ordinal);
-                if existing
-                    .is_some_and(|address| self.is_valid_for_ordinal(&part, *ordinal, address))
+
+                let mut candidates = pinned.iter().chain(&existing).chain(addresses).copied();
+                let best =
+                    candidates.find(|address| self.is_valid_for_ordinal(&part, *ordinal, *address));
+                if let Some(address) = best
+                    && best != existing
                 {
-                    continue;
-                }
-                if let Some(address) = addresses
-                    .iter()
-                    .find(|address| self.is_valid_for_ordinal(&part, *ordinal, **address))
-                {
-                    plan.restored.push((*ordinal, *address));
-                    part.current.to_mut().insert(*ordinal, *address);
+                    plan.restored.push((*ordinal, address));
+                    part.current.to_mut().insert(*ordinal, address);
                 }
             }
             families.push(part);

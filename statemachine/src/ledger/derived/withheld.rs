@@ -24,6 +24,8 @@ impl Derive for Clock {
         if old.map(|clock| clock.rules) != new.map(|clock| clock.rules) {
             derived.update_all_withheld(tables);
             derived.requeue_heirs(tables);
+            // What a reservation waits for depends on the cluster version: R29.20.
+            derived.waiters.requeue_all();
             derived
                 .scheduler
                 .set_prefers_zoned_nodes(rules::prefers_zoned_nodes(tables.clock().rules));

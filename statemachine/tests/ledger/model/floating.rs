@@ -7,7 +7,7 @@ use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, StatefulS
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::row::{Holder, RunningRow};
 use holdfast_statemachine::{
-    Barred, Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source,
+    Barred, Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source, Waiting,
 };
 
 use super::node::unknown;
@@ -27,6 +27,16 @@ impl Model {
             .iter()
             .find(|pool| !is_open(pool))
             .map(|pool| Barred::NotFloating { pool: pool.clone() })
+    }
+
+    /// R29.20
+    pub(super) fn overlap_of_heir(&self, pools: &[PoolId]) -> Option<Waiting> {
+        pools
+            .iter()
+            .filter(|pool| pool.kind == PoolKind::ExternalIpPool && self.clock.rules >= 6)
+            .filter_map(|pool| self.pools.get(pool).filter(|row| row.ranges.is_empty()))
+            .filter_map(|row| Some(row.waiting.clone()?.1))
+            .find(|why| matches!(why, Waiting::PoolOverlap { .. }))
     }
 
     fn floats(&self, uid: &Name) -> bool {

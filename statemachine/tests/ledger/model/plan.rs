@@ -97,10 +97,21 @@ impl Model {
         for ordinal in self.known_ordinals(id) {
             for family in Family::ALL {
                 let current = self.current(id, ordinal, family);
-                if current.is_some_and(|address| self.is_right(id, &spec, ordinal, address)) {
+                let mut former = self.former(id, ordinal, family);
+
+                // R29.19
+                let pinned = self.pod_uses(id, ordinal, family).filter(|address| {
+                    id.is_floating()
+                        && self.clock.rules >= 6
+                        && self.is_right(id, &spec, ordinal, *address)
+                });
+                if let Some(pinned) = pinned {
+                    former.retain(|address| *address == pinned);
+                } else if current.is_some_and(|address| self.is_right(id, &spec, ordinal, address))
+                {
                     continue;
                 }
-                let former = self.former(id, ordinal, family);
+
                 if let Some(right) = former
                     .into_iter()
                     .find(|address| self.is_right(id, &spec, ordinal, *address))
@@ -145,6 +156,12 @@ impl Model {
         if let Some(barred) = self.not_floating(&named) {
             return Served {
                 waiting: vec![Waiting::Barred(barred)],
+                ..nothing
+            };
+        }
+        if let Some(why) = self.overlap_of_heir(&named) {
+            return Served {
+                waiting: vec![why],
                 ..nothing
             };
         }

@@ -139,6 +139,7 @@ impl Model {
         let named: Vec<PoolId> = spec.pools_for(id);
         if named.is_empty()
             || self.not_floating(&named).is_some()
+            || self.overlap_of_heir(&named).is_some()
             || self.adopting()
             || named.iter().any(|pool| !self.pools.contains_key(pool))
         {

@@ -16,6 +16,8 @@ on_both!(
     an_adoption_grants_only_a_requested_floating_ip,
     a_floating_ip_follows_its_pod,
     an_upgrade_and_an_undo_leave_a_pod_its_floating_ip,
+    an_undo_restores_the_address_that_the_pod_has,
+    a_reservation_waits_for_an_heir_instead_of_its_next_pool,
     a_pod_waits_for_the_pool_that_it_names,
     a_template_takes_over_what_its_pod_asked_for_first,
     a_direct_grant_skips_the_pools_of_other_nodes,
@@ -194,6 +196,49 @@ fn an_upgrade_and_an_undo_leave_a_pod_its_floating_ip<M: Machine>() {
 
     fixture.reserve(SET, fix("1.1.1.1"));
     assert_eq!(list_ips(&fixture), ["u 1.1.1.1 x"]);
+}
+
+fn roll_out_fixed(addresses: &[&str]) -> ReserveSpec {
+    ReserveSpec {
+        fixed: addresses.iter().map(|address| ip(address)).collect(),
+        rolled_out: false,
+        ..spec(2, &["x"])
+    }
+}
+
+/// R29.19
+fn an_undo_restores_the_address_that_the_pod_has<M: Machine>() {
+    let mut fixture = fixture::<M>(true);
+    fixture.act(raise_rules(6));
+    fixture.reserve(SET, spec(2, &["x"]));
+    fixture.act(Action::Float(float("s-0", "u", "a")));
+
+    fixture.reserve(SET, roll_out_fixed(&["1.1.1.5", "1.1.1.6"]));
+    fixture.reserve(SET, spec(2, &["x"]));
+    assert_eq!(fixture.addresses(SET), ["0 1.1.1.1", "1 1.1.1.6"]);
+}
+
+/// R29.20
+fn a_reservation_waits_for_an_heir_instead_of_its_next_pool<M: Machine>() {
+    let mut fixture = fixture::<M>(true);
+    let mut options = PoolOptions::default();
+    options.is_floating = true;
+    let fallback = pool(external("z"), "", &["1.1.2.1-1.1.2.9"]);
+    fixture.act(raise_rules(6));
+    fixture.act(Action::pool_with_options(fallback, Vec::new(), options));
+    fixture.reserve(SET, spec(1, &["x", "z"]));
+
+    fixture.act(put_second_pool(
+        "1.1.1.1-1.1.1.9",
+        Labels::new(),
+        Labels::new(),
+    ));
+    fixture.reserve(SET, spec(2, &["y", "z"]));
+    fixture.act(Action::DeletePool(DeletePool {
+        pool: external("x"),
+        uid: "u1".into(),
+    }));
+    assert_eq!(fixture.addresses(SET), ["0 1.1.1.1", "1 1.1.1.2"]);
 }
 
 /// R29.11, R29.12
