@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use holdfast_k8s_client::{list_all, pause};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
-use holdfast_k8s_translate::{ObjectLookup, annotations, floating};
+use holdfast_k8s_translate::{ObjectLookup, annotations, floating, pod_is_gone};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::floating::{Float, LABEL};
@@ -176,12 +176,12 @@ impl FloatingImport<'_> {
 
     /// The release of a Pod with other addresses waits for its Node's state, and so for the end of
     /// the adoption. Its floating IPs need not, because the lease fences them. A Pod that has
-    /// yielded them since the backup counts as vanished.
+    /// finished or yielded them since the backup counts as vanished.
     async fn revoke_from_vanished_pods(&self) -> Result<(), Deposed> {
         let revocations = self.ledger.read(|ledger| {
             let vanished = ledger.list_floating_ips().into_iter().filter(|ip| {
                 let key = Key::pod(&ip.pod.namespace, &ip.pod.name);
-                self.objects.cache.uid(&key).as_ref() != Some(ip.uid) || self.has_yielded(&key)
+                self.objects.cache.uid(&key).as_ref() != Some(ip.uid) || self.has_given_up_ips(&key)
             });
             vanished
                 .filter_map(|ip| {
@@ -197,15 +197,16 @@ impl FloatingImport<'_> {
         self.propose_in_entries(revocations).await.map(drop)
     }
 
-    fn has_yielded(&self, key: &Key) -> bool {
+    fn has_given_up_ips(&self, key: &Key) -> bool {
         let Some(Object::Pod(pod)) = self.objects.cache.object(key) else {
             return false;
         };
-        !floating::read_first_ips(&pod).is_empty()
+        let has_yielded = !floating::read_first_ips(&pod).is_empty()
             && !pod
                 .metadata
                 .annotations
-                .contains_key(annotations::FLOATING_IPS)
+                .contains_key(annotations::FLOATING_IPS);
+        has_yielded || pod_is_gone(&pod)
     }
 
     fn list_vanished_pods(&self) -> Vec<Key> {
@@ -251,6 +252,9 @@ impl FloatingImport<'_> {
             .filter(|_| is_original)
             .and_then(|list| annotations::fixed(list).ok())
             .unwrap_or_default();
+
+        self.ledger
+            .read(|ledger| add_successor_pools(ledger, &mut float));
         Some(float)
     }
 
@@ -300,6 +304,29 @@ fn parse_block(block: &Value) -> Option<impl Iterator<Item = (PoolId, u32, IpAdd
             address::offset(range.first(), offset)?,
         ))
     }))
+}
+
+/// A running Pod still names a pool that was renamed. So if one of its pools is missing, it may
+/// request its IPs from the pools that have them now.
+fn add_successor_pools(ledger: &Ledger, float: &mut Float) {
+    let kind = PoolKind::ExternalIpPool;
+    let exists = |name: &Name| {
+        let name = name.clone();
+        ledger.tables().pools().contains_key(&PoolId { kind, name })
+    };
+    if !ledger.pins_floating_ips() || float.pools.iter().all(exists) {
+        return;
+    }
+
+    for pool in float
+        .addresses
+        .iter()
+        .filter_map(|address| ledger.pool_with(*address))
+    {
+        if pool.kind == kind && !float.pools.contains(&pool.name) {
+            float.pools.push(pool.name.clone());
+        }
+    }
 }
 
 fn is_served(ledger: &Ledger, float: &Float) -> bool {
