@@ -212,9 +212,13 @@ impl FloatingWriter {
                 return Err(format!("the Pod has no floating IP: {}", why.join("; ")));
             }
         };
+
+        let is_gate_open = live
+            .read_pod_progress()
+            .is_some_and(|progress| progress.is_gate_open);
         let unserved = self
             .ledger
-            .read(|ledger| find_unserved_pool(ledger, &request, addresses));
+            .read(|ledger| find_unserved_pool(ledger, &request, addresses, is_gate_open));
         let (lacking, fallback) = match unserved {
             _ if addresses.is_empty() => (String::new(), "none is reserved for it"),
             Some(pool) => (
@@ -311,21 +315,33 @@ impl FloatingWriter {
 }
 
 /// A pool that a Pod names, and of whose family it has no floating IP.
-fn find_unserved_pool(ledger: &Ledger, request: &Float, held: &[IpAddr]) -> Option<PoolId> {
+fn find_unserved_pool(
+    ledger: &Ledger,
+    request: &Float,
+    held: &[IpAddr],
+    is_gate_open: bool,
+) -> Option<PoolId> {
     let is_lacking = |family: Family| held.iter().all(|it| Family::of(*it) != family);
 
-    // A missing pool has no family. It may be a misspelt pool of the Pod's second family, but not
-    // if every name has given an IP, as before a rename.
-    let may_lack_family = request.pools.len() > held.len()
-        && request.pod_ips.iter().any(|it| is_lacking(Family::of(*it)));
+    let mut missing = Vec::new();
+    let mut unexplained = held.to_vec();
+    for name in &request.pools {
+        let pool = PoolId {
+            kind: PoolKind::ExternalIpPool,
+            name: name.clone(),
+        };
+        let row = ledger.tables().pools().get(&pool);
+        match row.and_then(|row| pool_spec::family(&row.wanted)) {
+            Some(family) if is_lacking(family) => return Some(pool),
+            Some(_) => unexplained.retain(|address| ledger.pool_with(*address) != Some(&pool)),
+            None => missing.push(pool),
+        }
+    }
 
-    let mut named = request.pools.iter().map(|name| PoolId {
-        kind: PoolKind::ExternalIpPool,
-        name: name.clone(),
-    });
-    named.find(|pool| {
-        let row = ledger.tables().pools().get(pool);
-        row.and_then(|row| pool_spec::family(&row.wanted))
-            .map_or(may_lack_family, is_lacking)
-    })
+    // A missing pool has no family. It may be a misspelt pool of the Pod's second family, unless it
+    // gave an IP before it was renamed, or the open gate shows that the Pod has had all families.
+    let may_lack_family = !is_gate_open
+        && missing.len() > unexplained.len()
+        && request.pod_ips.iter().any(|it| is_lacking(Family::of(*it)));
+    missing.pop().filter(|_| may_lack_family)
 }

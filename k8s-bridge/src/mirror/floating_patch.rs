@@ -6,7 +6,7 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::reasons::ConditionReason;
 use holdfast_k8s_objects::{FLOATING_IP_GATE, Pod};
 use holdfast_k8s_status::cut_message;
-use holdfast_k8s_translate::annotations::{FIRST_FLOATING_IPS, FLOATING_IPS};
+use holdfast_k8s_translate::annotations::{self, FIRST_FLOATING_IPS, FLOATING_IPS};
 use holdfast_k8s_translate::floating;
 use holdfast_statemachine::Name;
 use jiff::Timestamp;
@@ -57,15 +57,24 @@ impl FloatingPod<'_> {
             .collect()
     }
 
+    fn has_lost_an_ip(&self) -> bool {
+        // Below cluster version 6, only this annotation is written.
+        let shown = self.pod.metadata.annotations.get(FLOATING_IPS);
+        let mut had = shown
+            .and_then(|list| annotations::fixed(list).ok())
+            .unwrap_or_default();
+
+        had.extend(floating::read_first_ips(self.pod));
+        had.iter().any(|address| !self.addresses.contains(address))
+    }
+
     /// `None` if the Pod lacks the gate, or its condition stays.
     fn build_condition(&self, now: Timestamp) -> Option<Value> {
         let progress = self.live.read_pod_progress().filter(|it| it.has_gate)?;
 
-        // An outage of the agents or of the controller must not empty a Service.
-        let had = floating::read_first_ips(self.pod);
-        let holds_all =
-            !self.addresses.is_empty() && had.iter().all(|it| self.addresses.contains(it));
-        if progress.is_gate_open && (holds_all || self.state.is_ok()) {
+        // An outage of the agents or of the controller must not empty a Service. Nor must the
+        // controller's return, after somebody has opened the gate by hand.
+        if progress.is_gate_open && (self.state.is_ok() || !self.has_lost_an_ip()) {
             return None;
         }
 
