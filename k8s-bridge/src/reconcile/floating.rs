@@ -11,7 +11,8 @@ use holdfast_k8s_objects::{Object, Pod, StatefulSet};
 use holdfast_k8s_translate::annotations::{FIXED, FLOATING_POOLS};
 use holdfast_k8s_translate::{ObjectLookup, floating, pod_is_gone};
 use holdfast_statemachine::floating::Float;
-use holdfast_statemachine::{Action, Ledger, Name};
+use holdfast_statemachine::row::Holder;
+use holdfast_statemachine::{Action, Family, Ledger, Name, Waiting};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::debug;
@@ -52,6 +53,48 @@ fn matches_template(pod: &Pod, set: &StatefulSet, ordinal: u32) -> bool {
     let template = &set.spec.template.metadata.annotations;
     let is_same = |key: &&str| template.get(*key) == pod.metadata.annotations.get(*key);
     is_desired && [FLOATING_POOLS, FIXED].iter().all(is_same)
+}
+
+/// Ordinals that swap fixed IPs wait for each other until they are scaled to zero (R6.27). Until
+/// then, a new Pod requests what its ordinal still has, or a rollout would leave no Pod any IP.
+fn keep_ips_during_swap(ledger: &Ledger, float: &mut Float) {
+    let Some((id, ordinal)) = &float.pod.ordinal else {
+        return;
+    };
+    let is_swap = |why: &Waiting| {
+        matches!(
+            why,
+            Waiting::AddressHeld {
+                by: Holder::Ordinal { .. },
+                ..
+            }
+        )
+    };
+    if float.addresses.is_empty() || !ledger.reservation_waiting(id).iter().any(is_swap) {
+        return;
+    }
+
+    let held = ledger.addresses_of_ordinal(id, *ordinal);
+    let is_usable = |address: &IpAddr| {
+        ledger.tables().grants().get(address).is_some_and(|grant| {
+            matches!(grant.holder, Holder::Ordinal { former: false, .. })
+                && float.pools.contains(&grant.pool.name)
+        })
+    };
+    for fixed in float
+        .addresses
+        .iter_mut()
+        .filter(|fixed| !held.contains(fixed))
+    {
+        let mut of_family = held
+            .iter()
+            .copied()
+            .filter(|address| Family::of(*address) == Family::of(*fixed));
+        if let Some(present) = of_family.find(is_usable) {
+            debug!(%fixed, %present, "keeping the ordinal's floating IP until the swap is complete");
+            *fixed = present;
+        }
+    }
 }
 
 impl Reconciler {
@@ -97,6 +140,15 @@ impl Reconciler {
             return releases;
         }
 
+        if self.is_yielding(key) {
+            self.clear_refusal(key);
+        }
+
+        // The Node decides between the pools, and is a part of a DaemonSet's identity.
+        if float.node.is_none() && float.pod.ordinal.is_none() {
+            return Vec::new();
+        }
+
         // The annotation outlasts a yield, and the loss of the ledger.
         let known = floating::merge_by_family(&held, &floating::read_first_ips(pod));
         if !known.is_empty() {
@@ -104,6 +156,9 @@ impl Reconciler {
         } else if self.is_ahead_of_reservation(key, pod, &float) {
             debug!("waiting for the StatefulSet's floating reservation");
             return Vec::new();
+        } else {
+            self.ledger
+                .read(|ledger| keep_ips_during_swap(ledger, &mut float));
         }
 
         // Its next sandbox must be recorded even if its annotation is gone or invalid by now.

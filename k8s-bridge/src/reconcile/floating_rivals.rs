@@ -121,6 +121,12 @@ impl Reconciler {
         Some(releases)
     }
 
+    /// Whether a Pod was last refused because it yields to a rival.
+    pub(super) fn is_yielding(&self, key: &Key) -> bool {
+        let refusal = self.feedback.refusal(key);
+        refusal.is_some_and(|refusal| refusal.reason == ConditionReason::NOT_HOSTED)
+    }
+
     fn is_kubelet_ready(&self, node: Option<&Name>) -> bool {
         self.ledger.read(|ledger| {
             let row = node.and_then(|node| ledger.tables().nodes().get(node));

@@ -31,11 +31,14 @@ impl Reconciler {
         let Some(live) = &desired.live else {
             return self.objects.cache.forget_deleted(&desired.key);
         };
-        if desired.invalid_annotations.is_empty() {
-            self.clear_refusal(&desired.key);
-        } else {
+
+        // The other actions of a Pod that yields its floating IP are accepted all the while.
+        if !desired.invalid_annotations.is_empty() {
             self.refuse_malformed(&desired.key, live, &desired.invalid_annotations);
+        } else if !self.is_yielding(&desired.key) {
+            self.clear_refusal(&desired.key);
         }
+
         match &live.object {
             Ok(Object::Pod(pod)) => {
                 self.warn_if_address_unused(&desired.key, live, pod);

@@ -96,7 +96,8 @@ pub fn translate_pod(
         let fixed = all
             .get(annotations::FIXED)
             .and_then(|list| annotations::fixed(list).ok());
-        float.addresses = select_for_ordinal(&select_floating(fixed), id, *ordinal, lookup);
+        float.addresses =
+            select_for_ordinal(&select_floating(fixed), metadata, id, *ordinal, lookup);
     } else {
         let fixed = diagnostics.parse_or_last_accepted(
             "metadata",
@@ -114,17 +115,27 @@ pub fn translate_pod(
 /// An ordinal's address of each family, from a list of those of all ordinals.
 fn select_for_ordinal(
     fixed: &[IpAddr],
+    pod: &ObjectMeta,
     id: &StatefulSetId,
     ordinal: u32,
     lookup: &dyn ObjectLookup,
 ) -> Vec<IpAddr> {
-    let start = match lookup.object(&Key::stateful_set(id)) {
-        Some(Object::StatefulSet(set)) => set.spec.ordinals.start,
-        _ => 0,
+    let (start, is_own_list) = match lookup.object(&Key::stateful_set(id)) {
+        Some(Object::StatefulSet(set)) => {
+            let template = &set.spec.template.metadata.annotations;
+            let differs =
+                template.get(annotations::FIXED) != pod.annotations.get(annotations::FIXED);
+            (set.spec.ordinals.start, differs)
+        }
+        _ => (0, false),
     };
 
     let select = |family| {
         let mut of_family = fixed.iter().filter(|it| Family::of(**it) == family);
+        // Whoever annotates one Pod lists only that Pod's address.
+        if is_own_list && of_family.clone().count() == 1 {
+            return of_family.next().copied();
+        }
         of_family.nth(ordinal.checked_sub(start)? as usize).copied()
     };
     Family::ALL.into_iter().filter_map(select).collect()
