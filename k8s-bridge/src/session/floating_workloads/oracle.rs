@@ -39,6 +39,8 @@ struct Seen {
     undisturbed: Vec<IpAddr>,
     /// Whether it has had a reason to give up its IPs since the last rest.
     may_lose_ips: bool,
+    /// Whether it may get any IP until the next rest.
+    is_forgotten: bool,
     was_hosted: bool,
     was_gate_true: bool,
 }
@@ -49,11 +51,25 @@ pub struct Oracle {
     pods: BTreeMap<String, Seen>,
     /// The IPs that the next Pod of a slot must get.
     heritage: BTreeMap<(App, usize), Vec<IpAddr>>,
+    /// The steps since the last rest.
+    recent: Vec<Step>,
+    /// The UIDs of the Pods that have lived under cluster version 5.
+    upgraded: BTreeSet<String>,
+    has_snapshot: bool,
+    /// Whether a ledger that may not know every Pod has taken over since the last rest.
+    is_importing: bool,
 }
 
 impl Oracle {
     /// Call it after each step.
     pub fn record_step(&mut self, world: &World, step: Step) {
+        self.recent.push(step);
+        self.has_snapshot |= step == Step::SaveSnapshot;
+        self.is_importing |= match step {
+            Step::Restore => std::mem::take(&mut self.has_snapshot),
+            _ => step == Step::LoseLedger,
+        };
+
         match step {
             Step::Change(
                 app,
@@ -85,8 +101,28 @@ impl Oracle {
             let seen = self.pods.entry(pod.uid.clone()).or_default();
             let hosted = world.gateway.list_hosted(pod);
             seen.may_lose_ips |= may_lose_ips(world, workload, pod);
+            seen.may_lose_ips |=
+                self.is_importing && !seen.ips.values().all(|ip| may_import(world, pod, *ip));
 
-            check_ips_are_for_life(workload, pod, &hosted, seen)?;
+            // Just after an edit, the bridge may know only the previous selector.
+            let are_pools_known = !self
+                .recent
+                .iter()
+                .any(|step| matches!(step, Step::EditPool(..)));
+            if seen.ips.is_empty() && are_pools_known && !workload.app.is_stateful_set() {
+                check_pools_select_node(world, pod)?;
+            }
+
+            // Nothing remembers an IP that is lost before cluster version 6 has recorded it.
+            let is_unrecorded = self.upgraded.contains(&pod.uid) && !pod.has_first_ips;
+            seen.is_forgotten |=
+                is_unrecorded && !seen.ips.is_empty() && (seen.may_lose_ips || pod.ips.is_empty());
+            if seen.is_forgotten {
+                seen.ips = pod.ips.iter().map(|ip| (Family::of(*ip), *ip)).collect();
+            } else {
+                check_ips_are_for_life(workload, pod, &hosted, seen)?;
+            }
+
             check_ips_are_kept(pod, &hosted, seen)?;
             check_gate_transition(pod, &hosted, seen)?;
         }
@@ -95,13 +131,16 @@ impl Oracle {
 
     fn start_over(&mut self, world: &World) {
         for (_, pod) in world.list_pods() {
-            let seen = Seen {
-                ips: pod.ips.iter().map(|ip| (Family::of(*ip), *ip)).collect(),
+            self.upgraded.insert(pod.uid.clone());
+            let seen = self.pods.entry(pod.uid.clone()).or_default();
+            seen.ips
+                .extend(pod.ips.iter().map(|ip| (Family::of(*ip), *ip)));
+            *seen = Seen {
+                ips: std::mem::take(&mut seen.ips),
                 told: pod.ips.clone(),
                 was_hosted: pod.is_gate_true(),
                 ..Seen::default()
             };
-            self.pods.insert(pod.uid.clone(), seen);
         }
     }
 
@@ -110,19 +149,37 @@ impl Oracle {
         if !world.is_upgraded() {
             return Ok(());
         }
+        self.recent.clear();
+        self.is_importing = false;
         check_owners(world)?;
 
         for (workload, pod) in world.list_pods() {
-            check_hosting(world, pod)?;
-            check_pod_is_served(world, workload, pod)?;
-            check_gate(world, pod)?;
-
             let seen = self.pods.entry(pod.uid.clone()).or_default();
+            check_hosting(world, pod)?;
+            check_gate(world, pod)?;
+            if seen
+                .ips
+                .values()
+                .all(|ip| pod.ips.contains(ip) || can_regain(world, pod, *ip))
+            {
+                check_pod_is_served(world, workload, pod)?;
+            }
+
             seen.undisturbed = world.gateway.list_hosted(pod);
             seen.may_lose_ips = false;
+            seen.is_forgotten = false;
         }
 
         for workload in world.workloads.values() {
+            // The upgrade does not revert what an undo has done to a reservation before.
+            let is_upgraded = workload
+                .pods
+                .iter()
+                .any(|pod| self.upgraded.contains(&pod.uid));
+            if is_upgraded && notes_previous_ips(&world.read_reservation(workload.app)) {
+                continue;
+            }
+
             if workload.app.is_stateful_set() {
                 check_reservation(world, workload)?;
             }
@@ -196,11 +253,26 @@ fn check_ips_are_for_life(
             && Subnet::of(fixed) == Subnet::of(*ip)
         {
             ensure!(
-                fixed == *ip,
+                fixed == *ip || is_in_swap(workload, pod),
                 "a Pod gets the IP that it fixes",
                 "{name} got {ip} instead of {fixed}"
             );
         }
+    }
+    Ok(())
+}
+
+fn check_pools_select_node(world: &World, pod: &Pod) -> Result<(), Fault> {
+    for ip in &pod.ips {
+        let is_selected = pod
+            .node
+            .is_none_or(|node| world.pool(Subnet::of(*ip)).serves_node(node));
+        ensure!(
+            is_selected,
+            "a direct grant is from a pool that selects the Node",
+            "{} got {ip}",
+            pod.name
+        );
     }
     Ok(())
 }
@@ -280,8 +352,8 @@ fn check_owners(world: &World) -> Result<(), Fault> {
 fn check_hosting(world: &World, pod: &Pod) -> Result<(), Fault> {
     let answering = world.gateway.list_answering(pod);
     for ip in &pod.ips {
-        // A pool keeps its previous spec, or does not start, while IPs lie outside its ranges.
-        if world.pool(Subnet::of(*ip)).is_small() {
+        // Outside the ranges, it depends on whether the pool has shrunk or is a successor.
+        if !world.pool(Subnet::of(*ip)).contains(*ip) {
             continue;
         }
         ensure!(
@@ -313,7 +385,7 @@ fn check_pod_is_served(world: &World, workload: &Workload, pod: &Pod) -> Result<
     });
 
     ensure!(
-        is_complete(pod, &pod.ips) || !is_possible || must_wait,
+        is_complete(pod, &pod.ips) || !is_possible || must_wait || is_in_swap(workload, pod),
         "a Pod that can have its IPs gets them",
         "{} has {:?}",
         pod.name,
@@ -386,20 +458,19 @@ fn check_reservation(world: &World, set: &Workload) -> Result<(), Fault> {
         );
     }
 
-    // During a rollout, the Reservation shows the IPs of the Pods to come.
-    if set.pods.iter().all(|pod| is_up_to_date(set, pod))
-        && are_usable(world, &set.template().pools)
-    {
-        for pod in set.pods.iter().filter(|pod| !pod.is_terminating()) {
-            let shown = list_reserved_ips(&reservation, pod.slot);
-            ensure!(
-                pod.ips.iter().all(|ip| shown.contains(ip)),
-                "the Reservation shows each Pod's IPs",
-                "{} has {:?}, but it shows {shown:?}",
-                pod.name,
-                pod.ips
-            );
-        }
+    // During a rollout, the blocks have the IPs of the Pods to come, and the message the others.
+    let is_rolled_out = set.pods.iter().all(|pod| is_up_to_date(set, pod))
+        && are_usable(world, &set.template().pools);
+    for pod in set.pods.iter().filter(|pod| asks && !pod.is_terminating()) {
+        let shown = list_reserved_ips(&reservation, pod.slot);
+        let is_noted = !is_rolled_out && notes_previous_ips(&reservation);
+        ensure!(
+            is_noted || pod.ips.iter().all(|ip| shown.contains(ip)),
+            "the Reservation shows each Pod's IPs",
+            "{} has {:?}, but it shows {shown:?}",
+            pod.name,
+            pod.ips
+        );
     }
     Ok(())
 }
@@ -416,6 +487,10 @@ pub fn check_all_pods_work(world: &World) -> Result<(), Fault> {
         );
     }
     Ok(())
+}
+
+pub fn notes_previous_ips(reservation: &Value) -> bool {
+    text(find_condition(reservation, "Hosted"), "/message").contains(" keeps ")
 }
 
 fn list_reserved_ips(reservation: &Value, ordinal: usize) -> Vec<IpAddr> {
@@ -452,10 +527,23 @@ fn is_working(world: &World, pod: &Pod) -> bool {
     !pod.ips.is_empty()
         && world.gateway.list_answering(pod) == pod.ips
         && covers_families(&pod.ips, &pod.template.pools)
+        && (pod.is_gate_true() || !may_lack_family(world, pod))
 }
 
 fn is_up_to_date(workload: &Workload, pod: &Pod) -> bool {
-    pod.template.has_same_request(workload.template()) && pod.previous_pools.is_empty()
+    // A swap or cluster version 5 may have given it something else than it asks for.
+    let is_named = |ip: &IpAddr| {
+        pod.template
+            .pools
+            .iter()
+            .any(|name| name.subnet == Subnet::of(*ip))
+    };
+    let has_fixed_ip = find_fixed_ip(workload, pod).is_none_or(|ip| pod.ips.contains(&ip));
+    let is_as_asked = pod.ips.is_empty() || (has_fixed_ip && pod.ips.iter().all(is_named));
+
+    is_as_asked
+        && pod.template.has_same_request(workload.template())
+        && pod.previous_pools.is_empty()
 }
 
 /// Whether all these pools exist, have opted in, and certainly have room.
@@ -463,6 +551,44 @@ fn are_usable(world: &World, names: &[PoolName]) -> bool {
     names.iter().all(|name| {
         let pool = world.pool(name.subnet);
         pool.name == *name && pool.is_floating() && !pool.is_small()
+    })
+}
+
+/// Whether a ledger that does not know a Pod would grant it this IP. Tenants can write the
+/// annotation, so it proves nothing.
+fn may_import(world: &World, pod: &Pod, ip: IpAddr) -> bool {
+    let pool = world.pool(Subnet::of(ip));
+    let is_named = pod
+        .template
+        .pools
+        .iter()
+        .any(|name| name.subnet == pool.name.subnet);
+    is_named && pool.is_floating() && pool.contains(ip)
+}
+
+/// A Pod that has lost its IP can get no other.
+fn can_regain(world: &World, pod: &Pod, ip: IpAddr) -> bool {
+    let is_taken = world.list_pods().any(|(_, other)| other.ips.contains(&ip));
+    let is_named = pod
+        .template
+        .pools
+        .contains(&world.pool(Subnet::of(ip)).name);
+    is_named && can_host(world, pod, ip) && !is_taken
+}
+
+/// Whether a Pod is of a template that fixes an IP which another revision fixes for another ordinal.
+/// Such a swap ends only when the StatefulSet is scaled to zero.
+fn is_in_swap(set: &Workload, pod: &Pod) -> bool {
+    let own = &pod.template.fixed;
+    let mut others = set.revisions.iter().map(|template| &template.fixed);
+    others.any(|other| other != own && other.iter().any(|ip| own.contains(ip)))
+}
+
+/// Whether a Pod names a missing pool that gave it no IP. Nobody can know that pool's family.
+fn may_lack_family(world: &World, pod: &Pod) -> bool {
+    pod.template.pools.iter().any(|name| {
+        !world.pool(name.subnet).exists_as(*name)
+            && pod.ips.iter().all(|ip| Subnet::of(*ip) != name.subnet)
     })
 }
 

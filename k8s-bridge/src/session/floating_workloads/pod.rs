@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use holdfast_k8s_translate::annotations::{FLOATING_IPS, FLOATING_POOLS};
+use holdfast_k8s_translate::annotations::{FIRST_FLOATING_IPS, FLOATING_IPS, FLOATING_POOLS};
 use serde_json::{Value, json};
 
 use super::node::{Node, name_node, to_timestamp};
@@ -19,6 +19,8 @@ pub enum Stage {
     Initializing,
     Running,
     Stopped,
+    /// It has stopped, and stays in the API, where its replica set ignores it.
+    Failed,
     Gone,
 }
 
@@ -43,6 +45,7 @@ pub struct Pod {
     pub grace_left: Option<u32>,
     /// The IPs in the annotation that the bridge writes.
     pub ips: Vec<IpAddr>,
+    pub has_first_ips: bool,
     /// The condition that the bridge writes, or null.
     pub gate: Value,
 }
@@ -130,6 +133,7 @@ impl Pod {
         let ips = object["metadata"]["annotations"][FLOATING_IPS].as_str();
         let ips = ips.into_iter().flat_map(|list| list.split(','));
         self.ips = ips.map(|ip| ip.parse().unwrap()).collect();
+        self.has_first_ips = object["metadata"]["annotations"][FIRST_FLOATING_IPS].is_string();
         self.gate = find_condition(object, GATE).clone();
     }
 
@@ -175,7 +179,7 @@ impl Pod {
         conditions.extend(gate.is_object().then(|| gate.clone()));
 
         let phase = match self.stage {
-            Stage::Stopped => "Failed",
+            Stage::Stopped | Stage::Failed => "Failed",
             Stage::Running => "Running",
             _ => "Pending",
         };
@@ -200,7 +204,7 @@ impl Pod {
         let is_running = self.stage == runs_in;
         let state = match self.stage {
             _ if is_running => json!({"running": {"startedAt": started}}),
-            Stage::Running | Stage::Stopped => terminated.clone(),
+            Stage::Running | Stage::Stopped | Stage::Failed => terminated.clone(),
             Stage::Pulling => json!({"waiting": {"reason": "ImagePullBackOff"}}),
             _ => json!({"waiting": {"reason": "PodInitializing"}}),
         };

@@ -79,12 +79,27 @@ impl Pool {
         }
     }
 
+    pub fn exists_as(&self, name: PoolName) -> bool {
+        self.name == name && self.state != PoolState::Deleted
+    }
+
     pub fn is_floating(&self) -> bool {
         !matches!(self.state, PoolState::OptedOut | PoolState::Deleted)
     }
 
     pub fn is_small(&self) -> bool {
         matches!(self.state, PoolState::Small(_))
+    }
+
+    pub fn contains(&self, ip: IpAddr) -> bool {
+        ip <= self.last_ip()
+    }
+
+    fn last_ip(&self) -> IpAddr {
+        match self.state {
+            PoolState::Small(size) => self.name.subnet.ip(9 + size),
+            _ => self.name.subnet.ip(249),
+        }
     }
 
     pub fn serves_node(&self, node: usize) -> bool {
@@ -96,10 +111,9 @@ impl Pool {
 
     pub fn build_manifest(&self) -> Value {
         let subnet = self.name.subnet;
-        let (size, node) = match self.state {
-            PoolState::Small(size) => (size, None),
-            PoolState::OnlyOn(node) => (240, Some(node)),
-            _ => (240, None),
+        let node = match self.state {
+            PoolState::OnlyOn(node) => Some(node),
+            _ => None,
         };
         json!({
             "apiVersion": "crd.antrea.io/v1beta1", "kind": "ExternalIPPool",
@@ -108,7 +122,7 @@ impl Pool {
                 "annotations": {FLOATING: self.is_floating().to_string()},
             },
             "spec": {
-                "ipRanges": [{"start": subnet.ip(10), "end": subnet.ip(9 + size)}],
+                "ipRanges": [{"start": subnet.ip(10), "end": self.last_ip()}],
                 "nodeSelector": {"matchLabels": select_node(node)},
             },
         })

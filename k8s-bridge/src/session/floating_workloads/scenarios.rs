@@ -1,20 +1,23 @@
 //! Chosen histories. The oracle judges them too.
 
+use serde_json::json;
+
 use super::history::History;
-use super::oracle::Fault;
+use super::oracle::{Fault, notes_previous_ips};
 use super::pool::PoolState::{Deleted, OnlyOn, Open, OptedOut, Small};
 use super::pool::Subnet::{Dmz, Lan, Six};
 use super::step::Change::{
-    AnnotatePod, Evict, FixIps, ForceDelete, ListGate, NamePools, Restart, Scale, SelectNode,
+    AnnotatePod, Evict, Fail, FixIps, ForceDelete, ListGate, NamePools, Restart, Scale, SelectNode,
     SetImage, SetStrategy, Undo,
 };
 use super::step::Step::{
-    self, BeginAtVersion5, Change, ChangeLeader, Create, EditPool, KillAgent, KillNode, RenamePool,
-    Revive, Settle, Upgrade, Wait,
+    self, BeginAtVersion5, Change, ChangeLeader, Create, EditPool, KillAgent, KillNode, LoseLedger,
+    RenamePool, Restore, Revive, SaveSnapshot, Settle, Upgrade, Wait,
 };
+use super::template::GATE;
 use super::template::Image::{AwaitsIp, Missing};
 use super::workload::App::{Bare, Db, Ldap, Sip, Web};
-use super::workload::Strategy::{Partition, Recreate, Surge};
+use super::workload::Strategy::{OnDelete, Partition, Recreate, Surge};
 
 impl History {
     /// Runs the steps until all is at rest. `expected` has the IPs on which each Pod then answers.
@@ -238,9 +241,15 @@ async fn a_pod_below_the_partition_keeps_its_ip_when_the_canary_asks_for_none() 
 
 #[tokio::test(start_paused = true)]
 async fn a_daemon_set_keeps_one_ip_for_each_node() {
+    for first in [Upgrade, BeginAtVersion5] {
+        check_daemon_set_restarts(first).await;
+    }
+}
+
+async fn check_daemon_set_restarts(first: Step) {
     let mut history = History::new();
     history
-        .run(&[EditPool(Lan, Small(3)), Create(Sip), Settle])
+        .run(&[first, EditPool(Lan, Small(3)), Create(Sip), Settle])
         .await
         .unwrap();
     let before = history.list_answering();
@@ -266,4 +275,191 @@ async fn a_direct_grant_skips_the_pools_that_do_not_select_its_node() {
         Change(Bare, SelectNode(Some(2))),
     ];
     start(&steps, &["10.3.1.10"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_pod_gets_the_ip_that_its_predecessor_kept_through_an_undo() {
+    let ips = [FIRST, SECOND];
+    let mut history = start(&[Create(Db), Change(Db, SetStrategy(OnDelete))], &ips).await;
+    for change in [FixIps(0), Undo, Evict(0)] {
+        history.expect(&[Change(Db, change)], &ips).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ordinals_keep_their_ips_during_a_swap_until_they_are_scaled_to_zero() {
+    let before = ["10.3.0.100", "10.3.0.101"];
+    let mut history = start(
+        &[Create(Db), Change(Db, FixIps(0)), Change(Db, ListGate)],
+        &before,
+    )
+    .await;
+    history.expect(&[Change(Db, FixIps(1))], &before).await;
+    history
+        .expect(&[Change(Db, Scale(3))], &[before[0], before[1], ""])
+        .await;
+    history
+        .expect(
+            &[Change(Db, Scale(0)), Settle, Change(Db, Scale(2))],
+            &["10.3.0.101", "10.3.0.102"],
+        )
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_ledger_returns_a_pods_ip_only_from_an_open_pool_that_it_names() {
+    for (cause, remedy) in [
+        (EditPool(Lan, OptedOut), EditPool(Lan, Open)),
+        (
+            Change(Bare, AnnotatePod(0, &[Dmz])),
+            Change(Bare, AnnotatePod(0, &[Lan])),
+        ),
+    ] {
+        let mut history = start(&[Create(Bare), Change(Bare, ListGate)], &[FIRST]).await;
+        history.expect(&[cause, Settle, LoseLedger], &[""]).await;
+        assert_eq!(history.list_readiness(), [false]);
+        history.expect(&[remedy], &[FIRST]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pool_that_shrinks_below_a_held_ip_keeps_hosting_it() {
+    let mut history = start(&[Create(Db)], &[FIRST, SECOND]).await;
+    history
+        .expect(&[EditPool(Lan, Small(1))], &[FIRST, SECOND])
+        .await;
+
+    // Its successor does not cover the second IP.
+    history
+        .expect(
+            &[Change(Db, SetStrategy(OnDelete)), RenamePool(Lan)],
+            &[FIRST, ""],
+        )
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_names_a_renamed_pool_keeps_its_ip_in_a_new_ledger() {
+    let mut history = start(&[Create(Bare)], &[FIRST]).await;
+    history
+        .expect(&[RenamePool(Lan), Settle, LoseLedger], &[FIRST])
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rename_moves_no_stateful_set_to_its_fallback_pool() {
+    let ips = [FIRST, SECOND];
+    let steps = [
+        Create(Db),
+        Change(Db, NamePools(&[Lan, Dmz])),
+        Change(Db, SetStrategy(Partition(1))),
+    ];
+    let mut history = start(&steps, &ips).await;
+    history.expect(&[RenamePool(Lan)], &ips).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_fallback_pool_keeps_only_a_new_pods_gate_false() {
+    let ips = [FIRST, SECOND];
+    let steps = [
+        Create(Db),
+        Change(Db, NamePools(&[Lan, Dmz])),
+        Change(Db, ListGate),
+    ];
+    let mut history = start(&steps, &ips).await;
+    history
+        .expect(
+            &[
+                EditPool(Dmz, Deleted),
+                ChangeLeader(1),
+                Settle,
+                Change(Db, Evict(1)),
+            ],
+            &ips,
+        )
+        .await;
+    assert_eq!(history.list_readiness(), [true, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_knows_only_a_failed_pod_does_not_interrupt_its_successor() {
+    let mut history = start(&[Create(Ldap)], &[FIRST]).await;
+    history
+        .expect(
+            &[SaveSnapshot, Change(Ldap, Fail(0)), Settle, Restore],
+            &[FIRST],
+        )
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_pod_of_a_stateful_set_can_fix_its_own_ip() {
+    let mut history = start(&[Create(Db), Change(Db, NamePools(&[]))], &["", ""]).await;
+    let set = history.world.workloads.get_mut(&Db).unwrap();
+    set.pods[1].template.fixed = vec![Lan.ip(50)];
+    history
+        .expect(&[Change(Db, AnnotatePod(1, &[Lan]))], &["", "10.3.0.50"])
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gate_that_was_opened_by_hand_stays_true_when_the_controller_returns() {
+    let mut history = History::new();
+    let outage = [
+        EditPool(Lan, OptedOut),
+        Settle,
+        ChangeLeader(10),
+        Create(Bare),
+        Change(Bare, ListGate),
+        Wait(5),
+    ];
+    history.run(&outage).await.unwrap();
+
+    let world = &mut history.world;
+    world
+        .cluster
+        .api
+        .put(&world.workloads[&Bare].pods[0].path(), |pod| {
+            let conditions = pod["status"]["conditions"].as_array_mut().unwrap();
+            conditions.push(json!({"type": GATE, "status": "True"}));
+        });
+    for state in [OptedOut, Open] {
+        world.apply(EditPool(Lan, state)).await;
+        for _ in 0..15 {
+            world.tick().await;
+            assert!(world.workloads[&Bare].pods[0].is_gate_true());
+        }
+    }
+    assert_eq!(history.list_answering(), [FIRST]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_reservation_names_the_ips_that_pods_kept_through_an_undo_before_the_upgrade() {
+    let ips = [FIRST, SECOND];
+    let mut history = start(
+        &[
+            BeginAtVersion5,
+            Create(Db),
+            Change(Db, SetStrategy(OnDelete)),
+        ],
+        &ips,
+    )
+    .await;
+    for step in [Change(Db, FixIps(0)), Change(Db, Undo), Upgrade] {
+        history.expect(&[step], &ips).await;
+    }
+    assert!(notes_previous_ips(&history.world.read_reservation(Db)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_pod_that_lost_its_ip_before_the_upgrade_gets_another() {
+    for (first, next) in [(Upgrade, ""), (BeginAtVersion5, "10.3.1.10")] {
+        let mut history = start(&[first, Create(Bare)], &[FIRST]).await;
+        history
+            .expect(&[EditPool(Lan, Deleted), LoseLedger], &[""])
+            .await;
+        history
+            .expect(&[Change(Bare, AnnotatePod(0, &[Dmz]))], &[next])
+            .await;
+    }
 }

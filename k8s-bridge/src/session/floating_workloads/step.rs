@@ -13,6 +13,18 @@ use super::workload::{App, Strategy};
 
 pub const REPLICAS_MAX: u8 = 3;
 
+const POOL_LISTS: [&[Subnet]; 9] = [
+    &[],
+    &[],
+    &[Lan],
+    &[Dmz],
+    &[Dmz],
+    &[Lan, Dmz],
+    &[Lan, Six],
+    &[Dmz, Six],
+    &[Six],
+];
+
 /// Time passes only in `Wait` and `Settle`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -58,6 +70,8 @@ pub enum Change {
     Scale(u8),
     Evict(usize),
     ForceDelete(usize),
+    /// The kubelet evicts it for lack of memory.
+    Fail(usize),
     /// Deletes each Pod that differs from the template.
     EvictOutdated,
     AnnotatePod(usize, &'static [Subnet]),
@@ -90,6 +104,10 @@ pub fn generate_steps(seed: u64) -> Vec<Step> {
     steps.push(Step::Settle);
 
     for number in 0..16 {
+        if rng.random_ratio(1, 8) {
+            steps.extend(generate_undone_rollout(pick(rng, &apps), rng));
+        }
+
         steps.push(if is_upgraded && number == 6 {
             Step::Upgrade
         } else if rng.random_ratio(3, 5) {
@@ -104,25 +122,39 @@ pub fn generate_steps(seed: u64) -> Vec<Step> {
     steps
 }
 
+/// A rollout that is held up and then undone. Single steps would seldom add up to one.
+fn generate_undone_rollout(app: App, rng: &mut StdRng) -> [Step; 4] {
+    let brake = pick(
+        rng,
+        &[
+            Change::SetImage(Image::Missing),
+            Change::SetStrategy(Strategy::Partition(1)),
+            Change::SetStrategy(Strategy::OnDelete),
+        ],
+    );
+    [
+        Step::Change(app, brake),
+        Step::Change(app, generate_request(rng)),
+        Step::Wait(rng.random_range(1..=12)),
+        Step::Change(app, Change::Undo),
+    ]
+}
+
+fn generate_request(rng: &mut StdRng) -> Change {
+    if rng.random_ratio(3, 5) {
+        Change::NamePools(pick(rng, &POOL_LISTS))
+    } else {
+        // The first two overlap, so an ordinal asks for its neighbour's IP.
+        Change::FixIps(pick(rng, &[0, 1, 5, 5]))
+    }
+}
+
 fn generate_change(rng: &mut StdRng) -> Change {
     use Strategy::{OnDelete, Partition, Recreate, Rolling, Surge};
-    let lists: [&[Subnet]; 9] = [
-        &[],
-        &[],
-        &[Lan],
-        &[Dmz],
-        &[Dmz],
-        &[Lan, Dmz],
-        &[Lan, Six],
-        &[Dmz, Six],
-        &[Six],
-    ];
     let pod = rng.random_range(0..usize::from(REPLICAS_MAX));
 
     match rng.random_range(0..24) {
-        0..4 => Change::NamePools(pick(rng, &lists)),
-        // The first two overlap, so an ordinal asks for its neighbour's IP.
-        4..6 => Change::FixIps(pick(rng, &[0, 1, 5, 5])),
+        0..6 => generate_request(rng),
         6..8 => Change::SetImage(pick(
             rng,
             &[
@@ -148,9 +180,10 @@ fn generate_change(rng: &mut StdRng) -> Change {
             ],
         )),
         16..18 => Change::Scale(rng.random_range(0..=REPLICAS_MAX)),
-        18..21 => Change::Evict(pod),
+        18..20 => Change::Evict(pod),
+        20 => Change::Fail(pod),
         21 => Change::ForceDelete(pod),
-        _ => Change::AnnotatePod(pod, pick(rng, &lists)),
+        _ => Change::AnnotatePod(pod, pick(rng, &POOL_LISTS)),
     }
 }
 

@@ -218,6 +218,14 @@ impl World {
             _ if count == 0 => {}
             Change::Evict(number) => workload.pods[number % count].delete(),
             Change::ForceDelete(number) => workload.pods[number % count].stage = Stage::Gone,
+            Change::Fail(number) => {
+                let pod = &mut workload.pods[number % count];
+                let stays = matches!(app, App::Web | App::Ldap) && !pod.is_terminating();
+                if pod.node.is_some_and(|node| self.nodes[node].is_alive()) {
+                    pod.stage = if stays { Stage::Failed } else { Stage::Stopped };
+                    pod.is_ready = false;
+                }
+            }
             Change::AnnotatePod(number, subnets) => {
                 let pod = &mut workload.pods[number % count];
                 let previous = std::mem::replace(&mut pod.template.pools, name_pools(subnets));
@@ -471,7 +479,9 @@ impl World {
                         .put(&pod.path(), |object| *object = changed);
                 }
             }
-            workload.pods.retain(|pod| pod.stage != Stage::Gone);
+            workload
+                .pods
+                .retain(|pod| !matches!(pod.stage, Stage::Gone | Stage::Failed));
         }
     }
 

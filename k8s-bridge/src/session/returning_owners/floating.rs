@@ -247,3 +247,38 @@ async fn floating_ips_begin_when_the_rollback_window_ends() {
     cluster.run_for(8).await;
     assert_eq!(read_ips(&cluster)["a-0"], "10.3.0.10");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_yields_its_floating_ip_keeps_its_interface_and_is_refused_once() {
+    let pods = ["stuck", "rival"]
+        .map(|name| build_pod(name, json!({WHEN_DELETED: "1h", FIXED: "10.3.0.50"})));
+    let mut cluster = start_cluster(build_ledger(0), [&[build_pool()], &pods[..]].concat()).await;
+    let count_acceptances = |cluster: &Cluster| {
+        let made = cluster.api.made().borrow().clone();
+        made.iter()
+            .filter(|request| request.body["reason"] == "Accepted")
+            .count()
+    };
+    let before = count_acceptances(&cluster);
+
+    // The IP is then set aside for the first Pod's name, so the second goes on waiting.
+    for (pod, phase, state) in [
+        (&pods[0], "Pending", "waiting"),
+        (&pods[1], "Running", "running"),
+    ] {
+        cluster.edit(pod, |pod| {
+            pod["status"]["phase"] = phase.into();
+            pod["status"]["containerStatuses"] = json!([{"state": {state: {}}}]);
+        });
+    }
+    cluster.run_for(30).await;
+
+    expect_warning(&cluster, "stuck", "yields its floating IP");
+    assert_eq!(count_acceptances(&cluster), before);
+    assert_eq!(
+        cluster
+            .ledger
+            .read(|ledger| ledger.tables().attachments().len()),
+        2
+    );
+}
