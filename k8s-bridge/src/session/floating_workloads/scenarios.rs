@@ -390,6 +390,13 @@ async fn a_backup_that_knows_only_a_failed_pod_does_not_interrupt_its_successor(
             &[FIRST],
         )
         .await;
+
+    // A failed import would interrupt it for less than the oracle's second.
+    let warnings = history.world.cluster.list_warnings("ldap");
+    assert!(
+        warnings.iter().all(|(reason, _)| reason != "NotAdopted"),
+        "{warnings:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
