@@ -226,7 +226,7 @@ impl Campaign<'_> {
 /// than theirs, or stuck. This never returns.
 async fn remind_voters(answers: Answers<'_>, time: Duration) {
     tokio::time::timeout(time, answers.count()).await.ok();
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 /// Whether a majority of each voter set counts.

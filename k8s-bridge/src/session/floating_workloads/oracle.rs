@@ -30,6 +30,7 @@ macro_rules! ensure {
 
 /// What has been seen of one Pod.
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Seen {
     /// The first IP of each family that it was told, or that was hosted for it.
     ips: BTreeMap<Family, IpAddr>,
