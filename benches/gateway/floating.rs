@@ -110,9 +110,9 @@ fn describe_times(event: &str, mut times: Vec<Duration>) -> (String, String) {
     (
         format!("From a Pod's `status.podIP` until {event} ({starts} Pods)"),
         format!(
-            "p50 {:.0?}, at worst {:.0?}",
-            times[starts / 2],
-            times[starts - 1]
+            "p50 {} ms, at worst {} ms",
+            times[starts / 2].as_millis(),
+            times[starts - 1].as_millis()
         ),
     )
 }
