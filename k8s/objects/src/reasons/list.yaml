@@ -619,7 +619,7 @@ events:
   - reason: RepairBlocked
     type: Warning
     object: the replicas' StatefulSet
-    meaning: A replica needs another volume, but no Node is free or a request failed. Or it has not answered for five minutes.
+    meaning: A replica needs another volume, but no Node is free, a request failed, or the repair has used up its attempts. Or it has not answered for five minutes.
     remedy: Add a Node that can run a replica, or correct what the message names.
   - reason: NotFullyApplied
     type: Warning
