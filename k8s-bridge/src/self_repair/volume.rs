@@ -133,7 +133,7 @@ pub(super) fn can_bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim)
 }
 
 /// Whether the volume has the class, the size and the modes that the PVC asks for. Kubernetes
-/// ignores the class of a reserved volume, and passes over one that is too small.
+/// ignores the class of a reserved volume, and skips one that is too small.
 pub(super) fn fits_claim(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     let (Some(offered), Some(wanted)) = (&volume.spec, &claim.spec) else {
         return false;

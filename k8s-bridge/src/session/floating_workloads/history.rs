@@ -43,7 +43,7 @@ impl History {
         Ok(())
     }
 
-    /// Runs the steps, mends the cluster, and then the workloads.
+    /// Runs the steps, repairs the cluster, and then the workloads.
     pub async fn run_to_end(&mut self, steps: &[Step]) -> Result<(), Fault> {
         self.run(steps).await?;
         self.settle().await?;
