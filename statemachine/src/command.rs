@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::holder::{Holder, PodRef};
 pub use crate::object::{ObjectId, Source, StatefulSetId};
 use crate::object::{PoolId, PoolKind};
-use crate::settings::{AllocationOrder, Policy};
+pub use crate::pool_options::{PeerSource, PoolOptions};
+use crate::settings::Policy;
 use crate::{Family, Millis, Name, Range, Revision, Rules};
 
 /// One item of `ipRanges`, as written. R2.2 and the following rules define its allocatable
@@ -55,16 +56,6 @@ pub struct PutPool {
     pub strict: bool,
     /// The pool's Namespace selector and quota.
     pub tenants: Tenants,
-}
-
-/// What a pool can declare since cluster version 5.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct PoolOptions {
-    /// Overrides the ledger's allocation order: R28.1.
-    pub allocation_order: Option<AllocationOrder>,
-    /// Whether tenants may take an ExternalIPPool's IPs as floating IPs: R29.2.
-    pub is_floating: bool,
 }
 
 /// The Namespaces that may allocate from a pool, and their quota: R20.1.

@@ -12,7 +12,8 @@
 //!
 //! Each module depends only on those before it in this order: `address`; `owner_kind`, `object`,
 //! `holder`, `mode`, `settings`, `stamp`, `address_user`; `tenant_denial`, `withheld`, `waiting`,
-//! `codec`, `conflict`; `command`, `selector_text`, `adopt`, `attachment`, `set_aside`, `session`,
+//! `codec`, `conflict`, `pool_options`;
+//! `command`, `selector_text`, `adopt`, `attachment`, `set_aside`, `session`,
 //! `witness`, `remembered`, `entry`; `outcome`, `change`; `row`, `layouts`, `packed`, `kinds`; then
 //! `free_space` and `scheduler`, `ledger`, `dry_run`, and `store`.
 
@@ -41,6 +42,7 @@ pub mod outcome;
 #[doc(hidden)]
 pub mod owner_kind;
 pub mod packed;
+mod pool_options;
 pub mod pool_spec;
 pub mod remembered;
 pub mod row;

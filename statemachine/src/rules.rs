@@ -48,6 +48,11 @@ pub(crate) fn inherits_deleted_pools(in_force: Rules) -> bool {
     in_force >= 6
 }
 
+/// From cluster version 6 on, a pool can declare its peer source: R29.21.
+pub fn stores_peer_source(in_force: Rules) -> bool {
+    in_force >= 6
+}
+
 /// From cluster version 5 on, the ledger knows whose a free address was, why it is set aside, and
 /// whether its owner has used it: `spec/28-allocation-order.md`, R27.16, R25.18.
 pub fn remembers_owners(in_force: Rules) -> bool {
@@ -191,7 +196,9 @@ impl Action {
     fn name_and_version(&self) -> (&'static str, Rules) {
         match self {
             Action::PutAllocationOrder(_) => ("PutAllocationOrder", 5),
-            Action::Extended(Extended::PoolWithOptions { .. }) => ("PutPool", 5),
+            Action::Extended(Extended::PoolWithOptions { options, .. }) => {
+                ("PutPool", options.cluster_version())
+            }
             Action::SetAsideFor(..) => ("SetAside", 5),
             Action::Confirm(_) => ("Confirm", 5),
             Action::Float(_) => ("Float", 5),

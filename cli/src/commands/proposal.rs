@@ -6,6 +6,7 @@ use holdfast_api::v1::{self, command::Action as Operation};
 use holdfast_api::{Client, ClientError};
 use holdfast_server::wire::Wire;
 use holdfast_statemachine::codec::{self, Kind};
+use holdfast_statemachine::command::{Extended, PeerSource};
 use holdfast_statemachine::{Action, Source};
 use serde::Serialize;
 
@@ -121,11 +122,26 @@ pub async fn declare(
     source: &Source,
     actions: &[Action],
 ) -> Result<Vec<v1::CommandResult>, ClientError> {
+    actions.iter().for_each(warn_of_peer_source);
+
     let mut results = Vec::new();
     for request in build_requests(source, actions) {
         results.extend(client.propose_repeatedly(request).await?.results);
     }
     Ok(results)
+}
+
+/// The API's message for a pool has no such field.
+fn warn_of_peer_source(action: &Action) {
+    if let Action::Extended(Extended::PoolWithOptions { put, options, .. }) = action
+        && options.peer_source != PeerSource::default()
+    {
+        output::eprint_line(format_args!(
+            "warning: {}: holdfast.dev/peer-source is not stored: it applies only to a pool that you \
+             create in Kubernetes",
+            put.pool
+        ));
+    }
 }
 
 fn build_requests(source: &Source, actions: &[Action]) -> impl Iterator<Item = v1::ProposeRequest> {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_statemachine as statemachine;
-use holdfast_statemachine::command::{Extended, ObjectId};
+use holdfast_statemachine::command::{Extended, ObjectId, PeerSource};
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{
     Action, Change, Command, Mode, Name, PoolId, Rejection, Revision, Source, rules,
@@ -154,6 +154,14 @@ impl TermLedger {
                 if !rules::remembers_owners(version) =>
             {
                 Action::pool_excluding(put, exclude)
+            }
+            Action::Extended(Extended::PoolWithOptions {
+                put,
+                exclude,
+                mut options,
+            }) if !rules::stores_peer_source(version) => {
+                options.peer_source = PeerSource::PodIp;
+                Action::pool_with_options(put, exclude, options)
             }
             action => rules::fitted(action, version),
         }

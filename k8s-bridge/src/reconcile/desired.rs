@@ -460,15 +460,8 @@ impl Reconciler {
             }
         };
 
-        let order = translate::annotations::ALLOCATION_ORDER;
-        if matches!(action, Some(Action::PutPool(_)))
-            && object.metadata().annotations.contains_key(order)
-            && !self
-                .ledger
-                .read(holdfast_statemachine::Ledger::remembers_owners)
-        {
-            let note = format!("{order} has no effect below cluster version 5, or in mode antrea");
-            self.emit_warning(key, live, EventReason::AnnotationIgnored, note);
+        if matches!(action, Some(Action::PutPool(_))) {
+            self.warn_of_unsupported_options(key, live, object);
         }
 
         let action =
@@ -484,6 +477,31 @@ impl Reconciler {
                 action => action,
             });
         Some((actions.collect(), translated.unread))
+    }
+
+    /// Reports the annotations of a pool that the ledger cannot apply yet.
+    fn warn_of_unsupported_options(&self, key: &Key, live: &Live, pool: &Object) {
+        let options = self.ledger.read(|ledger| {
+            [
+                (
+                    translate::annotations::ALLOCATION_ORDER,
+                    ledger.remembers_owners(),
+                    "5, or in mode antrea",
+                ),
+                (
+                    translate::annotations::PEER_SOURCE,
+                    rules::stores_peer_source(ledger.tables().clock().rules),
+                    "6",
+                ),
+            ]
+        });
+
+        for (annotation, is_supported, version) in options {
+            if !is_supported && pool.metadata().annotations.contains_key(annotation) {
+                let note = format!("{annotation} has no effect below cluster version {version}");
+                self.emit_warning(key, live, EventReason::AnnotationIgnored, note);
+            }
+        }
     }
 }
 

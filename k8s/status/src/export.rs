@@ -126,6 +126,8 @@ pub fn pool_annotations(tables: &Tables, id: &PoolId) -> BTreeMap<&'static str, 
                 format!("{}-{}", range.first(), range.last())
             }
         });
+    let options = tables.pool_options().get(id).cloned().unwrap_or_default();
+
     drop_defaults([
         (
             annotations::COOL_DOWN,
@@ -135,22 +137,18 @@ pub fn pool_annotations(tables: &Tables, id: &PoolId) -> BTreeMap<&'static str, 
         (annotations::STRICT, wanted.strict.to_string(), "false"),
         (
             annotations::ALLOCATION_ORDER,
-            join(
-                tables
-                    .pool_options()
-                    .get(id)
-                    .and_then(|options| options.allocation_order),
-            ),
+            join(options.allocation_order),
             "",
         ),
         (
             annotations::FLOATING,
-            tables
-                .pool_options()
-                .get(id)
-                .is_some_and(|options| options.is_floating)
-                .to_string(),
+            options.is_floating.to_string(),
             "false",
+        ),
+        (
+            annotations::PEER_SOURCE,
+            options.peer_source.name().to_owned(),
+            "pod-ip",
         ),
         (annotations::EXCLUDE, join(excluded), ""),
         (

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use holdfast_k8s_objects::{Kind, Object};
-use holdfast_statemachine::command::{StatefulSetId, Tenants};
+use holdfast_statemachine::command::{PoolOptions, StatefulSetId, Tenants};
 use holdfast_statemachine::row::ReservationRow;
 use holdfast_statemachine::{Name, PoolId, PoolKind, Range, Source, Tables};
 
@@ -21,7 +21,7 @@ pub struct Accepted {
     /// The reservations on networks that a StatefulSet of this name has, whatever its UID.
     pub(super) networks: Vec<(StatefulSetId, ReservationRow)>,
     pub(super) exclude: Option<Vec<Range>>,
-    pub(super) is_floating: bool,
+    pub(super) options: PoolOptions,
 }
 
 impl Accepted {
@@ -77,9 +77,10 @@ impl Accepted {
                     .get(&id)
                     .map(|row| row.ranges.clone());
                 accepted.exclude = row.map(|_| excluded.unwrap_or_default());
-                accepted.is_floating = row
+                accepted.options = row
                     .and(tables.pool_options().get(&id))
-                    .is_some_and(|options| options.is_floating);
+                    .cloned()
+                    .unwrap_or_default();
                 accepted.tenants = row.map(|row| row.wanted.tenants.clone());
             }
             Object::IpamClaim(_) => {

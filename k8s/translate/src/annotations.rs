@@ -25,7 +25,9 @@ use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::problem::did_you_mean;
 use holdfast_k8s_objects::spelling::closest_match;
 use holdfast_statemachine::address::{self, BadAddress};
-use holdfast_statemachine::command::{Contiguity, Extended, ReserveSpec, Retention, Selector};
+use holdfast_statemachine::command::{
+    Contiguity, Extended, PeerSource, ReserveSpec, Retention, Selector,
+};
 use holdfast_statemachine::row::AllocationOrder;
 use holdfast_statemachine::{BadSelector, Millis, Name, Range, pool_spec};
 
@@ -59,6 +61,8 @@ pub const STRICT: &str = "holdfast.dev/strict-cool-down";
 pub const ALLOCATION_ORDER: &str = "holdfast.dev/allocation-order";
 /// Whether tenants may take an ExternalIPPool's IPs as floating IPs.
 pub const FLOATING: &str = "holdfast.dev/floating";
+/// The source IP with which the Pods of a floating pool reach each other's floating IPs.
+pub const PEER_SOURCE: &str = "holdfast.dev/peer-source";
 /// The ExternalIPPools of a Pod's floating IPs.
 pub const FLOATING_POOLS: &str = "holdfast.dev/floating-ip-pools";
 /// A Pod's floating IPs, as the controller writes them.
@@ -129,7 +133,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// Every supported annotation, with its valid locations and their description. Fixed addresses are
 /// valid on Pods only for Antrea's agents, so that they cause no warning in mode `antrea`.
-const SUPPORTED: [(&str, &[Site], &str); 32] = [
+const SUPPORTED: [(&str, &[Site], &str); 33] = [
     (
         POOLS,
         &[
@@ -194,6 +198,11 @@ const SUPPORTED: [(&str, &[Site], &str); 32] = [
     (IMPORT, &[Site::Object(Kind::IpPool)], "IPPools"),
     (
         FLOATING,
+        &[Site::Object(Kind::ExternalIpPool)],
+        "ExternalIPPools",
+    ),
+    (
+        PEER_SOURCE,
         &[Site::Object(Kind::ExternalIpPool)],
         "ExternalIPPools",
     ),
@@ -483,6 +492,14 @@ pub fn strict(value: &str) -> Result<bool, Fault> {
 /// Parses [`ALLOCATION_ORDER`].
 pub(crate) fn parse_allocation_order(value: &str) -> Result<AllocationOrder, Fault> {
     AllocationOrder::parse(value).map_err(|allowed| Fault::new(value, allowed))
+}
+
+/// Parses [`PEER_SOURCE`].
+pub(crate) fn parse_peer_source(value: &str) -> Result<PeerSource, Fault> {
+    [PeerSource::PodIp, PeerSource::FloatingIp]
+        .into_iter()
+        .find(|source| source.name() == value)
+        .ok_or_else(|| Fault::new(value, "pod-ip or floating-ip"))
 }
 
 /// Parses [`NAMESPACES`]: a label selector.

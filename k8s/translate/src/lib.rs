@@ -233,7 +233,7 @@ pub fn translate_among(
     diagnostics.check_names(object);
     diagnostics.check_annotations(object);
     let excluded = accepted.exclude.clone();
-    let was_floating = accepted.is_floating;
+    let accepted_options = accepted.options.clone();
     let action = match object {
         Object::Namespace(namespace) => {
             diagnostics.check_namespace(namespace);
@@ -289,16 +289,7 @@ pub fn translate_among(
         (_, Some(Action::PutPool(put))) => {
             extension.exclude =
                 pool::parse_exclusions(object.metadata(), put, excluded, &mut diagnostics);
-            extension.options = pool::parse_options(object.metadata(), &mut diagnostics);
-            extension.options.is_floating = object.kind()
-                == holdfast_k8s_objects::Kind::ExternalIpPool
-                && diagnostics.parse_or_last_accepted(
-                    "metadata",
-                    &object.metadata().annotations,
-                    annotations::FLOATING,
-                    annotations::strict,
-                    Some(was_floating),
-                ) == Some(true);
+            extension.options = pool::parse_options(object, &accepted_options, &mut diagnostics);
         }
         (Object::Node(node), _) => extension.addresses = node::node_ips(node),
         (Object::Egress(egress), Some(Action::PutEgress(put))) => {

@@ -246,15 +246,43 @@ fn parse_strict(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> bool {
         .unwrap_or(false)
 }
 
-pub(super) fn parse_options(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> PoolOptions {
+pub(super) fn parse_options(
+    pool: &Object,
+    accepted: &PoolOptions,
+    diagnostics: &mut Diagnostics,
+) -> PoolOptions {
+    let written = &pool.metadata().annotations;
     let mut options = PoolOptions::default();
     options.allocation_order = diagnostics.parse_or_fallback(
-        &metadata.annotations,
+        written,
         annotations::ALLOCATION_ORDER,
         annotations::parse_allocation_order,
         None,
         "the cluster's order",
     );
+    if pool.kind() != Kind::ExternalIpPool {
+        return options;
+    }
+
+    // With the default in place of a misspelt value, working Pods would be cut off.
+    options.is_floating = diagnostics
+        .parse_or_last_accepted(
+            "metadata",
+            written,
+            annotations::FLOATING,
+            annotations::strict,
+            Some(accepted.is_floating),
+        )
+        .unwrap_or_default();
+    options.peer_source = diagnostics
+        .parse_or_last_accepted(
+            "metadata",
+            written,
+            annotations::PEER_SOURCE,
+            annotations::parse_peer_source,
+            Some(accepted.peer_source),
+        )
+        .unwrap_or_default();
     options
 }
 

@@ -23,7 +23,7 @@ const LAST_VALID: &str = "the last valid value";
 const REFUSED: &str = "the last valid version of the whole Egress";
 const POOLS: &str = "IPPool, ExternalIPPool";
 
-pub const ALL: [Annotation; 32] = [
+pub const ALL: [Annotation; 33] = [
     Annotation {
         name: annotations::POOLS,
         examples: &["pods", "pods,six"],
@@ -107,6 +107,15 @@ pub const ALL: [Annotation; 32] = [
         objects: "ExternalIPPool",
         text: "With `true`, tenants may take the pool's IPs as [floating IPs](../floating-ips.md).",
         default: "`false`",
+        fallback: "the last accepted value",
+    },
+    Annotation {
+        name: annotations::PEER_SOURCE,
+        examples: &["pod-ip", "floating-ip"],
+        objects: "ExternalIPPool",
+        text: "The source IP with which its Pods reach [each other's floating IPs](../floating-ips.md#let-members-see-each-others-floating-ips). \
+               `holdfast apply` does not store it.",
+        default: "`pod-ip`",
         fallback: "the last accepted value",
     },
     Annotation {

@@ -564,6 +564,12 @@ impl Model {
             Action::Confirm(_) => ("Confirm", 5),
             Action::PutAllocationOrder(_) => ("PutAllocationOrder", 5),
             Action::Adopt(Adopt::Reopen) => ("Adopt", 5),
+            // R29.21
+            Action::Extended(Extended::PoolWithOptions { options, .. })
+                if options.peer_source.name() != "pod-ip" =>
+            {
+                ("PutPool with options", 6)
+            }
             Action::Extended(Extended::PoolWithOptions { .. }) => ("PutPool with options", 5),
             Action::Withhold(withhold)
                 if matches!(
