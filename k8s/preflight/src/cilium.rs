@@ -4,19 +4,20 @@ use std::collections::BTreeMap;
 
 use holdfast_k8s_client::{RequestError, with_timeout};
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 
 use super::check::Check;
+use super::cni_objects::select_by_name;
 use super::finding::Finding;
 
+pub const NAME: &str = "Cilium";
 const ABOUT: &str = "Cilium's gateway";
 /// In another Namespace, a tenant could write a `cilium-config` that exempts any destination.
 pub const TRUSTED_NAMESPACE: &str = "kube-system";
 
 /// Cilium may be installed in any Namespace.
 pub async fn list_configs(client: &Client) -> Result<Vec<ConfigMap>, RequestError> {
-    let named = ListParams::default().fields("metadata.name=cilium-config");
+    let named = select_by_name("cilium-config");
     Ok(
         with_timeout(Api::<ConfigMap>::all(client.clone()).list(&named))
             .await?

@@ -20,18 +20,22 @@
 //! | `storage` | storage classes and volumes |
 //! | `nodes` | schedulable Nodes, kernels and container runtimes |
 //! | `pod_security` | whether Pod Security admission accepts the Pods |
+//! | `cni_objects` | reads the objects of a CNI |
 //! | `cilium` | Cilium's settings, and its own egress gateway |
 //! | [`pod_ranges`] | the CNI's own Pod ranges |
-//! | `cni` | CNI modes that bypass netfilter, and the settings for each CNI |
+//! | `bypass` | CNI modes that bypass netfilter |
+//! | `cni` | the settings for each CNI |
 
 mod antrea;
 pub mod antrea_controller;
 mod api_services;
 mod bgp;
+mod bypass;
 mod check;
 mod cilium;
 mod claims;
 mod cni;
+mod cni_objects;
 mod crds;
 mod finding;
 mod floating;
@@ -49,9 +53,9 @@ mod webhooks;
 use holdfast_statemachine::adopt::Mode;
 use kube::Client;
 
+pub use bypass::{Bypass, CniSettings, find_cilium_bypass};
 pub use check::Check;
 pub use claims::{check_claim, find_terminating_claims};
-pub use cni::find_cilium_bypass;
 pub use finding::Finding;
 pub use plan::{Plan, Storage};
 pub use topic::describe_checks;

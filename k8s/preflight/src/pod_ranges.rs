@@ -4,7 +4,7 @@ use holdfast_k8s_client::RequestError;
 use kube::Client;
 
 use super::cilium;
-use super::cni::list_calico_objects;
+use super::cni_objects::list_calico_objects;
 
 /// One range of a CNI.
 #[derive(Clone, Debug)]

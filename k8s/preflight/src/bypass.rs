@@ -1,0 +1,179 @@
+//! Decides whether a CNI hides the Pods' traffic from netfilter, and so from the Egress gateway.
+//!
+//! `holdfast preflight` and the controller both ask [`CniSettings::find_bypass`].
+
+use std::collections::BTreeMap;
+
+use holdfast_k8s_client::RequestError;
+use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::DynamicObject;
+use kube::{Client, ResourceExt};
+
+use super::cilium;
+use super::cni_objects::{list_calico_objects, list_daemon_sets, read_env_var};
+
+/// A mode of a CNI that bypasses netfilter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Bypass {
+    /// The CNI's name.
+    pub cni: &'static str,
+    /// The mode, and the object that turns it on.
+    pub mode: String,
+    /// How to turn it off.
+    pub remedy: String,
+}
+
+/// The objects that choose the data planes of Cilium and Calico.
+#[derive(Clone, Debug, Default)]
+pub struct CniSettings {
+    pub(super) cilium_configs: Vec<ConfigMap>,
+    pub(super) calico_nodes: Vec<DaemonSet>,
+    felix_configs: Vec<DynamicObject>,
+}
+
+impl CniSettings {
+    /// Reads the objects again. A kind that cannot be read keeps its last state, and the first such
+    /// error is returned.
+    pub async fn refresh(&mut self, client: &Client) -> Result<(), RequestError> {
+        let (cilium, calico, felix) = tokio::join!(
+            cilium::list_configs(client),
+            list_daemon_sets(client, "calico-node"),
+            list_calico_objects(client, "FelixConfiguration"),
+        );
+
+        let cilium = cilium.map(|all| self.cilium_configs = all);
+        let calico = calico.map(|all| self.calico_nodes = all);
+        let felix = felix.map(|all| self.felix_configs = all);
+        cilium.and(calico).and(felix)
+    }
+
+    /// Finds a bypass. A tenant can give its own objects the names of a CNI's, so only those in
+    /// trusted Namespaces count.
+    pub fn find_bypass(&self, is_trusted: impl Fn(&str) -> bool) -> Option<Bypass> {
+        let counts = |namespace: Option<String>| is_trusted(&namespace.unwrap_or_default());
+        let calico_node = self.calico_nodes.iter().find(|set| counts(set.namespace()));
+
+        self.cilium_configs
+            .iter()
+            .filter(|config| counts(config.namespace()))
+            .find_map(check_cilium)
+            .or_else(|| check_calico(calico_node, &self.felix_configs))
+    }
+}
+
+fn check_cilium(config: &ConfigMap) -> Option<Bypass> {
+    let (modes, values): (Vec<_>, Vec<_>) = list_cilium_modes(config.data.as_ref()?).unzip();
+    let namespace = config.namespace().unwrap_or_default();
+
+    (!modes.is_empty()).then(|| Bypass {
+        cni: cilium::NAME,
+        mode: format!(
+            "{} (ConfigMap {namespace}/cilium-config)",
+            modes.join(" and ")
+        ),
+        remedy: format!(
+            "set {} in Cilium's chart, and restart its agents",
+            values.join(" and ")
+        ),
+    })
+}
+
+fn check_calico(node: Option<&DaemonSet>, configs: &[DynamicObject]) -> Option<Bypass> {
+    const VARIABLE: &str = "FELIX_BPFENABLED";
+
+    // The environment variable overrides the objects.
+    let setting = match node.and_then(|set| read_env_var(set, VARIABLE)) {
+        Some(value) => ["true", "1", "yes", "y", "t"]
+            .contains(&value.to_lowercase().as_str())
+            .then(|| VARIABLE.to_owned()),
+        None => configs
+            .iter()
+            .find(|config| config.data["spec"]["bpfEnabled"] == true)
+            .map(|config| format!("FelixConfiguration {}", config.name_any())),
+    }?;
+
+    Some(Bypass {
+        cni: "Calico",
+        mode: format!("its eBPF data plane ({setting})"),
+        remedy: "switch Calico to its iptables or nftables data plane".to_owned(),
+    })
+}
+
+/// The modes by which a Cilium in `kube-system` hides Pod traffic from netfilter, if any.
+pub async fn find_cilium_bypass(client: &Client) -> Result<Option<String>, RequestError> {
+    let settings = cilium::get_trusted_config(client)
+        .await?
+        .and_then(|config| config.data);
+    let modes: Vec<_> = settings
+        .iter()
+        .flat_map(list_cilium_modes)
+        .map(|(mode, _)| mode)
+        .collect();
+    Ok((!modes.is_empty()).then(|| modes.join(" and ")))
+}
+
+/// Each mode that is in effect, with the value of Cilium's chart that turns it off. eBPF
+/// masquerading alone is none: it runs after netfilter, and leaves an egress IP as it is.
+fn list_cilium_modes(
+    config: &BTreeMap<String, String>,
+) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let flag = |key: &str, default: bool| cilium::read_flag(config, key, default);
+    let masquerades = flag("enable-ipv4-masquerade", true)
+        || (flag("enable-ipv6", false) && flag("enable-ipv6-masquerade", true));
+    let bpf_masquerade = masquerades && flag("enable-bpf-masquerade", false);
+
+    // eBPF host routing is the default, but Cilium falls back if kube-proxy or iptables
+    // masquerading needs netfilter.
+    let host_routing = !flag("enable-host-legacy-routing", false)
+        && flag("kube-proxy-replacement", false)
+        && (bpf_masquerade || !masquerades);
+    let no_conntrack = flag("install-no-conntrack-iptables-rules", false);
+
+    [
+        (
+            host_routing,
+            "eBPF host routing",
+            "bpf.hostLegacyRouting=true",
+        ),
+        (
+            no_conntrack,
+            "NOTRACK rules",
+            "installNoConntrackIptablesRules=false",
+        ),
+    ]
+    .into_iter()
+    .filter_map(|(is_on, mode, value)| is_on.then_some((mode, value)))
+}
+
+#[test]
+fn cilium_routes_with_ebpf_only_if_nothing_needs_netfilter() {
+    let kpr = "kube-proxy-replacement=true";
+    let masquerade = "enable-bpf-masquerade=true";
+    let cases: [(&[&str], &str); 7] = [
+        (&[], ""),
+        (&[kpr], ""),
+        (&[kpr, masquerade], "eBPF host routing"),
+        (&[kpr, masquerade, "enable-host-legacy-routing=true"], ""),
+        (&[kpr, "enable-ipv4-masquerade=false"], "eBPF host routing"),
+        (
+            &[kpr, "enable-ipv4-masquerade=false", "enable-ipv6=true"],
+            "",
+        ),
+        (
+            &["install-no-conntrack-iptables-rules=true"],
+            "NOTRACK rules",
+        ),
+    ];
+    for (settings, wanted) in cases {
+        let pairs = settings
+            .iter()
+            .filter_map(|setting| setting.split_once('='));
+        let config = pairs
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect();
+        let modes: Vec<_> = list_cilium_modes(&config).map(|(mode, _)| mode).collect();
+        assert_eq!(modes.join(", "), wanted, "{settings:?}");
+    }
+}
