@@ -50,7 +50,9 @@ fn run_boxed(flags: Flags) -> BoxFuture<'static, Result<(), Error>> {
 async fn run_replica(flags: Flags) -> Result<(), Error> {
     let flags = flags.fill_from_file()?;
     let has_self_repair = flags.has_self_repair();
-    let writes_records = flags.writes_records();
+    let mut extra = ExtraOptions::default();
+    extra.has_read_only_records = !flags.writes_records();
+    extra.ignores_cni_bypass = flags.ignores_cni_bypass();
     let allocation_order = flags.parse_allocation_order()?;
     let config = Config::load(flags)?;
     logging::start(config.log_format, &config.log_level)?;
@@ -99,8 +101,6 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     }
 
     let mode = kubernetes.as_ref().map(|kubernetes| kubernetes.mode);
-    let mut extra = ExtraOptions::default();
-    extra.has_read_only_records = !writes_records;
     extra.volume = (mode == Some(Mode::Standalone))
         .then(|| Arc::new(bootstrap_guard::locate_volume(&name, &node_config.data_dir)));
 

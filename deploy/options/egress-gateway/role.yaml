@@ -18,7 +18,21 @@
     apiGroups: [""]
     resources: [configmaps]
     resourceNames: [cilium-config]
-    verbs: [get]
+    verbs: [get, list]
+# That ConfigMap and these objects say whether the CNI's eBPF data plane bypasses the gateway.
+- op: add
+  path: /rules/-
+  value:
+    apiGroups: [crd.projectcalico.org, projectcalico.org]
+    resources: [felixconfigurations]
+    verbs: [list]
+- op: add
+  path: /rules/-
+  value:
+    apiGroups: [apps]
+    resources: [daemonsets]
+    resourceNames: [calico-node]
+    verbs: [list]
 # The controller sets the gateway of a Cilium policy that names a pool.
 - op: add
   path: /rules/-

@@ -9,6 +9,7 @@
 //! | `count_rate_limit` | rate-limits changes to `status.selectedPods` |
 //! | `service_cidrs` | lists the Service CIDRs |
 //! | `pod_ranges` | lists the CNI's own Pod ranges |
+//! | `cni_bypass` | decides whether the CNI bypasses the gateway |
 //! | `speaker_config` | the configuration of one Node's BGP speaker |
 //! | `view` | the state shared by a replica's bridge and gateway |
 //! | `pod_queries` | the gateway's queries about Pods |
@@ -23,6 +24,7 @@ mod bgp;
 #[doc(hidden)]
 pub mod cilium;
 mod cluster;
+mod cni_bypass;
 mod count_rate_limit;
 mod egress_status;
 mod pod_queries;

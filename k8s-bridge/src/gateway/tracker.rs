@@ -10,6 +10,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::opaque_fields::OpaqueFields;
 use holdfast_k8s_objects::steering::Steering;
 use holdfast_k8s_objects::{AppliedTo, Egress, Kind, Object, ObjectMeta, Pod};
+use holdfast_k8s_preflight::CniSettings;
 use holdfast_k8s_selection::{PodSelection, Rule, RunningPod, Selection};
 use holdfast_k8s_translate::{self as translate, annotations};
 use holdfast_statemachine::command::{Labels, ObjectId};
@@ -21,6 +22,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 
 use super::cluster::ClusterParts;
+use super::cni_bypass::{check_cni, poll_cni_settings};
 use super::count_rate_limit::CountRateLimit;
 use super::egress_status::GatewayStatus;
 use super::pod_queries::ExplainRequest;
@@ -55,6 +57,7 @@ pub struct Tracker {
     unlisted: BTreeSet<Kind>,
     /// The subscriber to which Node events are forwarded.
     node_events: Option<mpsc::UnboundedSender<WatchEvent>>,
+    checks_cni: bool,
 }
 
 impl Tracker {
@@ -73,7 +76,14 @@ impl Tracker {
             rate_limit: CountRateLimit::default(),
             unlisted: [Kind::Namespace, Kind::Node, Kind::Pod, Kind::Egress].into(),
             node_events: None,
+            checks_cni: true,
         }
+    }
+
+    /// Takes the operator's word that the CNI does not bypass the gateway.
+    pub fn ignore_cni_bypass(&mut self) {
+        self.checks_cni = false;
+        self.view.put_cni_verdict(self.source, Ok(()));
     }
 
     /// Returns a channel with the Node watch events, so that Nodes are watched only once.
@@ -93,6 +103,8 @@ impl Tracker {
         let mut subscribed = self.view.watch_new_subscribers();
         let mut polled_ranges = poll_pod_ranges(client.clone()).boxed();
         let mut pod_ranges = None;
+        let mut polled_settings = poll_cni_settings(client.clone()).boxed();
+        let mut unchecked_settings = None;
         let mut services = poll_service_cidrs(client).boxed();
         // Without waiting for the first attempt, each new leader would briefly withdraw the Service
         // CIDRs.
@@ -115,6 +127,7 @@ impl Tracker {
                     }
                 }
                 Some(ranges) = polled_ranges.next() => pod_ranges = Some(ranges),
+                Some(settings) = polled_settings.next(), if self.checks_cni => unchecked_settings = Some(settings),
                 Some(request) = requests.recv() => self.handle_explain_request(request),
                 () = sleep_until(counts_at.unwrap_or_else(Instant::now)), if counts_at.is_some() => {}
                 Ok(()) = revision.changed() => {}
@@ -134,6 +147,8 @@ impl Tracker {
                 self.handle_watch_event(watch_event);
                 consume_budget().await;
             }
+            unchecked_settings.take_if(|settings| self.publish_cni_verdict(settings));
+
             // Until its import ends, a restored ledger has the selectors of its backup.
             if services_were_tried
                 && self.unlisted.is_empty()
@@ -153,6 +168,22 @@ impl Tracker {
                 self.send_update();
             }
         }
+    }
+
+    /// Returns false if the verdict must wait for the list of Pods.
+    fn publish_cni_verdict(&self, settings: &CniSettings) -> bool {
+        let has_host_pods = |namespace: &str| {
+            self.host_pods
+                .keys()
+                .any(|pod| &*pod.namespace == namespace)
+        };
+        let are_pods_listed = !self.unlisted.contains(&Kind::Pod);
+
+        let Some(verdict) = check_cni(settings, are_pods_listed.then_some(has_host_pods)) else {
+            return false;
+        };
+        self.view.put_cni_verdict(self.source, verdict);
+        true
     }
 
     /// Skips attachments that are newer than the session, because the watch may not have reported

@@ -10,6 +10,7 @@ use holdfast_k8s_status::{Realisation, Realisations};
 use holdfast_statemachine::Name;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
+use tracing::{info, warn};
 
 use super::cluster::Cluster;
 use super::pod_queries::{ExplainRequest, NotListed, PodQueries};
@@ -74,6 +75,7 @@ struct Subscription {
     /// The Nodes whose CNI says that it is not ready, and whether the subscriber has had them.
     unready_networks: BTreeSet<Name>,
     has_unready_networks: bool,
+    cni_verdict: Option<Result<(), String>>,
     exclusion_reasons: BTreeMap<Name, String>,
     warnings: Option<mpsc::Sender<(Name, String)>>,
 }
@@ -225,6 +227,27 @@ impl GatewayView {
         subscription.has_unready_networks &= !has_changed;
     }
 
+    /// Whether the CNI lets the gateway see the Pods' traffic, or why it does not. `None` until this
+    /// leader knows.
+    pub fn cni_verdict(&self) -> Option<Result<(), String>> {
+        self.subscription.lock().cni_verdict.clone()
+    }
+
+    /// Records that verdict, unless the source has ended.
+    pub(super) fn put_cni_verdict(&self, source: u64, verdict: Result<(), String>) {
+        let mut subscription = self.subscription.lock();
+        if subscription.source != source || subscription.cni_verdict.as_ref() == Some(&verdict) {
+            return;
+        }
+
+        if let Err(why) = &verdict {
+            warn!(why, "no Egress or floating IP works");
+        } else if subscription.cni_verdict.is_some() {
+            info!("the CNI no longer bypasses the gateway");
+        }
+        subscription.cni_verdict = Some(verdict);
+    }
+
     /// Changes or removes the BGP configuration of some Nodes, unless the source has ended.
     pub(super) fn put_speakers(&self, source: u64, changes: Vec<(Name, Option<SpeakerConfig>)>) {
         let mut subscription = self.subscription.lock();
@@ -306,6 +329,7 @@ impl Drop for Source {
         subscription.speakers.clear();
         subscription.unready_networks.clear();
         subscription.has_unready_networks = false;
+        subscription.cni_verdict = None;
         subscription.exclusion_reasons.clear();
         subscription.has_snapshot = false;
     }

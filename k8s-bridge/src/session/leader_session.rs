@@ -101,7 +101,7 @@ impl LeaderSession {
         let source = options.gateway.clone().map(Source::new);
         let (findings, watch_events) = source
             .as_ref()
-            .map(|source| session.spawn_gateway_tasks(&mut tasks, source))
+            .map(|source| session.spawn_gateway_tasks(&mut tasks, source, extra))
             .unzip();
         let lists = session.spawn_informers(&mut tasks, options.mode, watch_events);
         report.begin_lanes(lists.iter().map(|list| Lane::of(list.kind)));
@@ -346,6 +346,7 @@ impl LeaderSession {
         &self,
         tasks: &mut Tasks,
         source: &Source,
+        extra: &ExtraOptions,
     ) -> (Arc<GatewayStatus>, mpsc::UnboundedSender<WatchEvent>) {
         let findings = Arc::new(GatewayStatus::new(
             self.objects.clone(),
@@ -364,6 +365,9 @@ impl LeaderSession {
         ));
         let (sender, watch_events) = mpsc::unbounded_channel();
         let mut tracker = Tracker::new(self.ledger.clone(), source, findings.clone());
+        if extra.ignores_cni_bypass {
+            tracker.ignore_cni_bypass();
+        }
         tasks.spawn(
             BgpController::new(source)
                 .run(self.objects.client.clone(), tracker.subscribe_to_nodes()),

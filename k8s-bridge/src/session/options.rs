@@ -62,6 +62,8 @@ impl Default for Options {
 pub struct ExtraOptions {
     /// Whether the annotation `holdfast.dev/recorded-ips` is only read, and never written.
     pub has_read_only_records: bool,
+    /// Whether IPs count as working although the CNI's settings say that it bypasses the gateway.
+    pub ignores_cni_bypass: bool,
     /// The volume that this replica names in the Lease.
     pub volume: Option<Arc<DataVolume>>,
 }

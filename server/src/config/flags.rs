@@ -248,6 +248,12 @@ pub struct Flags {
         help_heading = "Egress gateway"
     )]
     pub(super) egress_vanish_share: Option<usize>,
+    /// Report Egresses and floating IPs as working even if the settings of Cilium or Calico say that
+    /// their eBPF data plane bypasses the gateway. Use it only after checking a Pod's source IP
+    /// [default: false]
+    #[arg(long, env = "HOLDFAST_IGNORE_CNI_BYPASS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_name = "true|false", help_heading = "Egress gateway")]
+    pub(super) ignore_cni_bypass: Option<bool>,
     /// Log level: error, warn, info, debug, trace, or per-module directives [default:
     /// info,openraft=off]
     #[arg(long, env = "HOLDFAST_LOG_LEVEL", value_name = "LEVEL")]
@@ -410,7 +416,7 @@ impl Flags {
             snapshot_entries snapshot_log_bytes snapshot_keep_entries disk_watermark
             row_check archive archive_log archive_period archive_keep
             heartbeat election_min election_max file_check otlp_endpoint require_persistent_storage rollback_window
-            self_repair allocation_order write_records mode
+            self_repair allocation_order write_records ignore_cni_bypass mode
         }
     }
 }

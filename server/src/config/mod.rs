@@ -164,6 +164,10 @@ impl Flags {
         self.write_records.unwrap_or(true)
     }
 
+    pub(crate) fn ignores_cni_bypass(&self) -> bool {
+        self.ignore_cni_bypass.unwrap_or(false)
+    }
+
     pub(crate) fn parse_allocation_order(&self) -> Result<Option<AllocationOrder>, Error> {
         self.allocation_order
             .as_deref()
