@@ -31,6 +31,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .type_attribute(".holdfast.v1.LeaderMessage", "#[non_exhaustive]")
         .type_attribute(".holdfast.v1.ReportExtension", "#[non_exhaustive]")
         .type_attribute(".holdfast.v1.FloatingMappings", "#[non_exhaustive]")
+        .type_attribute(".holdfast.v1.FloatingWarning", "#[non_exhaustive]")
+        .type_attribute(".holdfast.v1.PeerRanges", "#[non_exhaustive]")
         .type_attribute(".holdfast.v1.OrderExtension", "#[non_exhaustive]")
         .include_file("packages.rs")
         .compile_fds_with_config(set, config)?;

@@ -81,6 +81,7 @@ fn peers_with_and_without_extensions_read_each_other() {
 
     let extension = OrderExtension {
         long_lease_ips: vec!["192.0.2.1".to_owned()],
+        ..OrderExtension::default()
     };
     let new = LeaderMessage::from_order(NodeOrder::default(), extension);
     let old: SessionResponse = transcode(&new);

@@ -49,6 +49,7 @@ pub struct Explainer<'a> {
     pub agents: &'a BTreeMap<Name, Agent>,
     pub routes: &'a Routes,
     pub floating: &'a FloatingMap,
+    pub peer_ranges: &'a [IpNet],
     pub health: &'a Health,
     pub states: &'a AddressStates,
     pub traffic: &'a Traffic,
@@ -158,7 +159,9 @@ impl Explainer<'_> {
         let node = &pod.node;
         let egress_node = route.egress_node.as_str();
         let egress = (!route.egress.is_empty()).then(|| Name::from(route.egress.as_str()));
-        let exempt = destination.and_then(|to| self.find_exemption(node, address, to));
+        let exempt = destination
+            .filter(|to| !self.are_floating_peers(&route.source, *to))
+            .and_then(|to| self.find_exemption(node, address, to));
         let rule = self.find_rule_state(node, address);
         let tunnel = match self.health.latest_report(node) {
             _ if exempt.is_some() || egress_node.is_empty() || egress_node == &**node => "unused",
@@ -271,6 +274,20 @@ impl Explainer<'_> {
             }
         }
         path
+    }
+
+    /// Whether a Pod with this source keeps it on the way to another floating IP.
+    fn are_floating_peers(&self, source: &str, destination: IpAddr) -> bool {
+        let is_peer = |address: IpAddr| {
+            self.peer_ranges
+                .iter()
+                .any(|range| range.contains(&address))
+        };
+        let floating = source
+            .parse()
+            .ok()
+            .filter(|source| self.floating.get(*source).is_some());
+        floating.is_some_and(is_peer) && is_peer(destination)
     }
 
     /// Whether a Node's session has ended, and a route's source may still pass there.
@@ -390,6 +407,9 @@ impl Explainer<'_> {
                 .find(|(_, range)| range.contains(&to))
                 .map(|(pool, _)| match pool.kind {
                     PoolKind::IpPool => format!("in a range of {pool}, so it counts as a Pod IP"),
+                    PoolKind::ExternalIpPool if self.floating.get(to).is_some() => {
+                        format!("a floating IP of {pool}, so it counts as its Pod's IP")
+                    }
                     PoolKind::ExternalIpPool => {
                         format!("in a range of {pool}, so it counts as an egress IP, even if it is unused")
                     }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use holdfast_api::v1;
 use holdfast_bridge::gateway::Cluster;
 use holdfast_k8s_objects::steering::Steering;
-use holdfast_statemachine::command::{Kubelet, ObjectId, Selector, Subnet};
+use holdfast_statemachine::command::{Kubelet, ObjectId, PeerSource, Selector, Subnet};
 use holdfast_statemachine::floating::FloatingIp;
 use holdfast_statemachine::owner_kind::{name_floating_owner, parse_floating_owner};
 use holdfast_statemachine::row::{EgressItemRow, EgressRow, Holder, NodeRow};
@@ -186,7 +186,7 @@ impl Placements {
                 .collect(),
             pools: pools.collect(),
             ranges: ranges.collect(),
-            fenced: list_fenced_cidrs(ledger),
+            fenced: list_fenced_cidrs(ledger, |_| true),
             exclusions: ledger
                 .exclusions()
                 .map(|(node, pools)| (node.clone(), pools.clone()))
@@ -304,13 +304,15 @@ impl Placements {
 
 /// The ranges of the ExternalIPPools, without the withheld addresses that no Egress holds.
 /// Something else answers for those, such as a load balancer, and the fence would cut it off.
-fn list_fenced_cidrs(ledger: &Ledger) -> Vec<IpNet> {
+fn list_fenced_cidrs(ledger: &Ledger, is_wanted: impl Fn(&PoolId) -> bool) -> Vec<IpNet> {
     let tables = ledger.tables();
     let ranges = tables.pools().iter().map(|(id, row)| (id, &row.ranges));
     let ranges = ranges.chain(tables.retired().iter().map(|(id, row)| (id, &row.ranges)));
 
     let mut fenced = Vec::new();
-    for (pool, ranges) in ranges.filter(|(id, _)| id.kind == PoolKind::ExternalIpPool) {
+    for (pool, ranges) in
+        ranges.filter(|(id, _)| id.kind == PoolKind::ExternalIpPool && is_wanted(id))
+    {
         let withheld = ledger.list_withheld(pool).flat_map(|range| {
             let held = tables.grants().range(range.first()..=range.last());
             let hosted = held.filter(|(_, grant)| {
@@ -331,6 +333,14 @@ fn list_fenced_cidrs(ledger: &Ledger) -> Vec<IpNet> {
         );
     }
     fenced
+}
+
+/// The CIDRs within which Pods reach each other's floating IPs from their own.
+pub(crate) fn list_peer_ranges(ledger: &Ledger) -> Vec<IpNet> {
+    list_fenced_cidrs(ledger, |pool| {
+        let options = ledger.tables().pool_options().get(pool);
+        options.is_some_and(|options| options.peer_source == PeerSource::FloatingIp)
+    })
 }
 
 fn read_egress_ip(
@@ -535,7 +545,7 @@ mod tests {
             assert!(outcomes[0].is_ok(), "{outcomes:?}");
         }
 
-        let fenced: Vec<String> = list_fenced_cidrs(&ledger)
+        let fenced: Vec<String> = list_fenced_cidrs(&ledger, |_| true)
             .iter()
             .map(IpNet::to_string)
             .collect();

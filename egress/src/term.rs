@@ -2,11 +2,13 @@
 //! one of its own.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_api::v1;
+use holdfast_k8s_status::Realisation;
 use holdfast_raft::Node;
 use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::{Name, Revision, Store};
@@ -243,6 +245,7 @@ impl Term {
         let store = node.store().clone();
         let mut history = JoinSet::new();
         history.spawn_blocking(move || list_ended_sessions(&store, revision));
+        let mut unpublished = None;
         while !requests.is_closed() {
             let first = tokio::select! {
                 () = self.urgent_request.notified() => None,
@@ -307,9 +310,27 @@ impl Term {
                 wall_clock,
                 lag: self.measure_lag(now),
             };
+
+            let cni = gateway.view.cni_verdict();
+            let is_cni_known = cni.is_some();
+            if let Some(verdict) = cni {
+                coordinator.set_cni_bypass(verdict.err());
+            }
             for output in coordinator.finish_turn(turn) {
                 let extension = coordinator.take_extension(&output);
-                self.execute_output(output, extension, &outputs, &mut proposals);
+                self.execute_output(
+                    output,
+                    extension,
+                    &outputs,
+                    &mut proposals,
+                    &mut unpublished,
+                );
+            }
+
+            // Otherwise each new leader would show a bypassed IP as working, and open its Pod's
+            // readiness gate for good.
+            if let Some(states) = unpublished.take_if(|_| is_cni_known && turn.is_leader) {
+                gateway.view.publish(self.number, states);
             }
             self.caught_up
                 .send_replace(now.checked_sub(turn.lag).unwrap_or(now));
@@ -372,6 +393,7 @@ impl Term {
         extension: v1::OrderExtension,
         streams: &mpsc::UnboundedSender<(u64, StreamOutput, v1::OrderExtension)>,
         proposals: &mut JoinSet<(Rows, Proposal)>,
+        unpublished: &mut Option<BTreeMap<(Name, IpAddr), Realisation>>,
     ) {
         match output {
             Output::Stream(stream, output) => drop(streams.send((stream, output, extension))),
@@ -380,7 +402,7 @@ impl Term {
                 let term = self.number;
                 proposals.spawn(async move { (rows, propose(&node, term, *action).await) });
             }
-            Output::Status(states) => self.gateway.view.publish(self.number, states),
+            Output::Status(states) => *unpublished = Some(states),
             Output::PodRangeWarning(text) => self.gateway.view.publish_pod_range_warning(text),
             Output::Notice(notice) => self.gateway.view.notify(notice),
             Output::FailoverBlocker(why) => self.gateway.set_failover_blocker(why),

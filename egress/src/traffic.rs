@@ -9,7 +9,7 @@ use std::ops::Deref;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1::traffic_report::{Exhaustion, Stall, Step};
-use holdfast_api::v1::{NodeReport, TrafficReport};
+use holdfast_api::v1::{FloatingWarning, NodeReport, TrafficReport};
 use holdfast_k8s_status::TrafficFault;
 use holdfast_statemachine::Name;
 
@@ -42,6 +42,8 @@ pub struct Traffic {
     complete: HashSet<Name>,
     /// The Nodes that cannot write their rules, with the error.
     rule_errors: BTreeMap<Name, String>,
+    /// The Nodes that warn of their floating IPs.
+    floating_warnings: BTreeMap<Name, Vec<FloatingWarning>>,
     /// The time since which a Node has had no agent, or a stall that the IP's Egress Node does not
     /// confirm.
     suspected: HashMap<(Name, Option<IpAddr>), Instant>,
@@ -77,7 +79,32 @@ impl Traffic {
         }
     }
 
+    pub fn set_floating_warnings(&mut self, node: &Name, warnings: &[FloatingWarning]) {
+        if warnings.is_empty() {
+            self.floating_warnings.remove(node);
+        } else {
+            self.floating_warnings
+                .insert(node.clone(), warnings.to_vec());
+        }
+    }
+
+    /// A NetworkPolicy may be the cause, so none of these is an outage.
+    fn list_floating_faults(&self) -> impl Iterator<Item = (IpAddr, Fault)> {
+        self.floating_warnings.iter().flat_map(|(node, warnings)| {
+            warnings.iter().filter_map(move |warning| {
+                let fault = Fault {
+                    kind: TrafficFault::Filtered,
+                    message: format!("on Node {node}, {}", warning.message),
+                    node: node.clone(),
+                    pod_node: None,
+                };
+                Some((warning.address.parse().ok()?, fault))
+            })
+        })
+    }
+
     pub fn retain_nodes(&mut self, is_reporting: impl Fn(&Name) -> bool) {
+        self.floating_warnings.retain(|node, _| is_reporting(node));
         self.reports.retain(|node, _| is_reporting(node));
         self.complete.retain(&is_reporting);
         self.rule_errors.retain(|node, _| is_reporting(node));
@@ -198,6 +225,12 @@ impl Traffic {
                         .or_default()
                         .insert(describe_exhaustion(node, it, routes));
                 }
+            }
+        }
+
+        for (address, fault) in self.list_floating_faults() {
+            if hosts.get(&address) == Some(&&fault.node) {
+                faults.entry(address).or_default().insert(fault);
             }
         }
         self.suspected = suspected;

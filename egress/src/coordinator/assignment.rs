@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use holdfast_api::gateway::{SHARED_BLOCK, SMALL_HAND_OVER_MAX, digest_mapping};
 use holdfast_api::v1;
+use holdfast_k8s_objects::cilium::EGRESS_PREFIX;
 use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
 use tracing::debug;
@@ -286,6 +287,7 @@ impl Coordinator {
             placements,
             agents: &self.sessions.agents,
             floating: &self.floating,
+            peer_ranges: &self.peer_ranges,
             routes,
             health,
             states,
@@ -313,6 +315,14 @@ impl Coordinator {
         (!faults.is_empty()).then(|| faults.get(&address.to_string()).cloned())?
     }
 
+    /// The traffic of Cilium's own policies needs no netfilter, nor does an agent that only hosts
+    /// their IPs.
+    fn find_bypass(&self, item: &Item, node: &Name) -> Option<String> {
+        let bypass = self.cni_bypass.as_ref()?;
+        let only_hosts_ips = self.sessions.agents.get(node)?.ignores_floating_ips;
+        (!only_hosts_ips && !item.egress.starts_with(EGRESS_PREFIX)).then(|| bypass.clone())
+    }
+
     /// Finds the reason why a hosted egress IP passes no traffic.
     fn find_fault(
         &self,
@@ -334,9 +344,8 @@ impl Coordinator {
             .into_iter()
             .filter_map(|peer| faulty.get(&peer))
             .flatten();
-        item.pool
-            .as_ref()
-            .and_then(|pool| self.health.find_pool_fault(node, pool, now))
+        self.find_bypass(item, node)
+            .or_else(|| self.health.find_pool_fault(node, item.pool.as_ref()?, now))
             .or_else(|| self.find_mapping_fault(item.address, node))
             .or_else(|| self.routes.explain_old_agent_drop(&item.egress, None))
             .or_else(|| others.find_map(cut_off))

@@ -26,6 +26,7 @@ use holdfast_api::v1;
 use holdfast_bridge::gateway::{Cluster, Update};
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{Ledger, Name, Revision};
+use ipnet::IpNet;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -38,7 +39,7 @@ use crate::lease::Agent;
 use crate::messages::{Input, Output, Proposal, Rows, STALL_THRESHOLD, Turn};
 use crate::metrics::Metrics;
 use crate::options::GatewayOptions;
-use crate::placements::{Placements, build_floating_targets};
+use crate::placements::{Placements, build_floating_targets, list_peer_ranges};
 use crate::ports::SharedPorts;
 use crate::routes::Routes;
 use crate::sessions::Sessions;
@@ -102,10 +103,13 @@ pub struct Coordinator {
     floating: FloatingMap,
     /// The Pods of the floating IPs, from the read of the ledger until the turn applies them.
     read_targets: BTreeMap<IpAddr, Target>,
+    peer_ranges: Vec<IpNet>,
     routes: Routes,
     shared_ports: BTreeMap<IpAddr, SharedPorts>,
     states: AddressStates,
     traffic: Traffic,
+    /// How the CNI hides the Pods' traffic from the agents, with the remedy.
+    cni_bypass: Option<String>,
     calico_warnings: BTreeMap<Name, String>,
     node_with_unknown_range: Option<Name>,
     /// The revision at which a Node without an agent lost its session under an earlier leader.
@@ -180,10 +184,12 @@ impl Coordinator {
             topology: Topology::default(),
             floating,
             read_targets: BTreeMap::new(),
+            peer_ranges: list_peer_ranges(ledger),
             routes,
             shared_ports: BTreeMap::new(),
             states: AddressStates::default(),
             traffic: Traffic::default(),
+            cni_bypass: None,
             calico_warnings: BTreeMap::new(),
             node_with_unknown_range: None,
             ended_sessions: BTreeMap::new(),
@@ -294,6 +300,12 @@ impl Coordinator {
         self.ended_sessions = ended;
     }
 
+    /// A bypass changes only the status, because no other Node would do better.
+    pub(crate) fn set_cni_bypass(&mut self, bypass: Option<String>) {
+        self.has_changed |= bypass != self.cni_bypass;
+        self.cni_bypass = bypass;
+    }
+
     pub fn needs_ledger(&self) -> bool {
         self.ledger_copy == LedgerCopy::Stale
     }
@@ -305,6 +317,10 @@ impl Coordinator {
         self.sessions.read_floating_settings(ledger);
         self.read_targets = build_floating_targets(&floating);
         self.ledger_copy = LedgerCopy::JustRead;
+
+        let peer_ranges = list_peer_ranges(ledger);
+        self.is_round_due |= peer_ranges != self.peer_ranges;
+        self.peer_ranges = peer_ranges;
     }
 
     /// Processes the batch of inputs and any expired timers.

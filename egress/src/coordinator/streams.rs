@@ -9,6 +9,7 @@ use holdfast_bridge::gateway::ClusterNode;
 use holdfast_k8s_objects::cilium::EGRESS_PREFIX;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
+use ipnet::IpNet;
 
 use super::Coordinator;
 use crate::lease::{IDLE_HEARTBEAT_INTERVAL, Identity};
@@ -31,8 +32,9 @@ pub(super) struct Stream {
     topology: SentTopology,
     /// The digest of the agent's map of floating IPs, once it has all orders sent.
     floating_digest: Option<u64>,
-    /// The last value sent on this stream.
+    /// The last values sent on this stream.
     awaits_pods: Option<bool>,
+    peer_ranges: Option<Vec<IpNet>>,
     is_delegated: bool,
 }
 
@@ -324,6 +326,11 @@ impl Coordinator {
     }
 
     fn record_mappings(&mut self, node: &Name, mappings: Option<v1::FloatingMappings>) {
+        let warnings = mappings
+            .as_ref()
+            .map_or(&[][..], |mappings| &mappings.warnings);
+        self.traffic.set_floating_warnings(node, warnings);
+
         let mappings = mappings.map(|mappings| mappings.digests.into_iter().collect());
         if let Some(agent) = self.sessions.agents.get_mut(node)
             && agent.mappings != mappings
@@ -378,8 +385,8 @@ impl Coordinator {
             } else if let Some(stream) = self.streams.get(&node).map(|open| open.id) {
                 let order = self.build_order(&node, now);
                 if let Some(order) = &order {
-                    self.order_extensions
-                        .insert(stream, self.build_extension(&node, order));
+                    let extension = self.build_extension(&node, order);
+                    self.order_extensions.insert(stream, extension);
                 }
                 let delegation = self.update_delegation(&node, order.as_ref(), now);
                 let outputs = order
@@ -422,11 +429,19 @@ impl Coordinator {
         self.order_extensions.remove(stream).unwrap_or_default()
     }
 
-    fn build_extension(&self, node: &Name, order: &v1::NodeOrder) -> v1::OrderExtension {
+    fn build_extension(&mut self, node: &Name, order: &v1::NodeOrder) -> v1::OrderExtension {
         let mut extension = v1::OrderExtension::default();
         if order.assignments.is_some() {
             let permitted = self.sessions.agents[node].long_lease.list_permitted();
             extension.long_lease_ips = permitted.map(|address| address.to_string()).collect();
+        }
+
+        if let Some(stream) = self.streams.get_mut(node)
+            && stream.peer_ranges.as_ref() != Some(&self.peer_ranges)
+        {
+            let sent = stream.peer_ranges.insert(self.peer_ranges.clone());
+            extension.peer_ranges.get_or_insert_default().cidrs =
+                sent.iter().map(IpNet::to_string).collect();
         }
         extension
     }
@@ -445,7 +460,12 @@ impl Coordinator {
         let stale_map = stream
             .floating_digest
             .filter(|digest| *digest != self.floating.digest());
+        let has_stale_ranges = stream
+            .peer_ranges
+            .as_ref()
+            .is_some_and(|sent| *sent != self.peer_ranges);
         let has_more = stale_map.is_some()
+            || has_stale_ranges
             || has_routes
             || has_topology
             || awaits_pods.is_some()
