@@ -11,7 +11,7 @@ use ipnet::IpNet;
 
 use super::advertiser::AdvertisingStatus;
 use super::desired_state::Pool;
-use super::plan::Plan;
+use super::plan::{CILIUM_LINK, Plan};
 use super::routing::{ExitError, check_vlan, choose_link, is_on_no_lan, leaves_cluster};
 use crate::netlink::ip::Family;
 use crate::netlink::tunnel;
@@ -176,8 +176,14 @@ impl Plan<'_> {
         let unfenced = (self.options.keeps_without_quorum && !routed_pools.is_empty())
             .then(|| KEEP_WARNING.to_owned());
         let of_mode = match settings.forwarding {
-            Some(_) => [self.check_pod_cidrs(), check_tcp_pickup(settings)],
-            None => [
+            Some(_) => vec![
+                self.check_pod_cidrs(),
+                check_tcp_pickup(settings),
+                self.check_cilium_masquerading()
+                    .filter(|_| self.network.link_named(CILIUM_LINK).is_some())
+                    .map(|warning| format!("with Cilium's bpf.masquerade: {warning}")),
+            ],
+            None => vec![
                 self.check_cilium_masquerading(),
                 self.check_cilium_node_port(),
             ],
@@ -200,7 +206,7 @@ impl Plan<'_> {
                 .as_ref()
                 .and_then(|_| self.check_pod_cidrs())
                 .unwrap_or_default(),
-            floating_faults: self.check_floating_ips(settings),
+            floating_faults: self.check_floating_ips(settings.sysctl),
             tunnel_port: self.options.tunnel_port.into(),
             except: self.options.except.iter().map(IpNet::to_string).collect(),
             bridged_pods: bridged.map(|(address, _)| address.to_string()).collect(),
@@ -217,30 +223,6 @@ impl Plan<'_> {
             pool.vlan
                 .is_none_or(|id| vlans.is_some_and(|all| all.contains(&id)))
         })
-    }
-
-    fn check_floating_ips(&self, settings: &Settings) -> BTreeMap<String, String> {
-        let faults = self.orders.assignments.keys().filter_map(|address| {
-            let pod = self.orders.floating.get(address)?.pod_ip?;
-            let call = Family::from_address(pod)
-                .pick("bridge-nf-call-iptables", "bridge-nf-call-ip6tables");
-            let is_on_bridge = || {
-                self.network
-                    .route_to(pod)
-                    .and_then(|route| self.network.links.get(&route.link))
-                    .is_some_and(|link| link.kind == "bridge")
-            };
-
-            let why = if !self.floating.local.contains_key(address) {
-                format!("the agent finds no interface of the Pod with {pod}")
-            } else if is_on_bridge() && (settings.sysctl)(&format!("bridge/{call}")) != Some(1) {
-                format!("replies on the Pod's bridge would bypass NAT: set net.bridge.{call}=1")
-            } else {
-                return None;
-            };
-            Some((address.to_string(), why))
-        });
-        faults.collect()
     }
 
     /// Warns of a bridge on which the rules would drop some of its Pods' traffic.

@@ -415,7 +415,7 @@ pub fn remove_leftovers(
     Entry::remove_all(netlink, &leftovers)
 }
 
-/// Removes the connections to floating IPs that lead elsewhere than the plan says. A UDP stream
+/// Removes the connections to floating IPs whose NAT differs from the plan. A UDP stream
 /// would otherwise keep its entry for ever.
 pub fn sweep_inbound(
     netlink: &Netlink,
@@ -423,6 +423,8 @@ pub fn sweep_inbound(
     before: Option<&FloatingPlan>,
 ) -> io::Result<()> {
     let fenced = plan.fenced_networks();
+    let has_stale_source =
+        |connection: &Connection| plan.floating.peers.has_stale_source(connection, &fenced);
     let mut stale = Entry::list(netlink, |connection| {
         let address = connection.original_destination.ip();
         let target = plan.floating.targets.get(&address);
@@ -432,7 +434,7 @@ pub fn sweep_inbound(
                 target.is_some() || (fenced.contains(address) && connection.server.ip() != address)
             }
         };
-        may_be_stale && target != Some(&connection.server.ip())
+        (may_be_stale && target != Some(&connection.server.ip())) || has_stale_source(connection)
     })?;
 
     // A client that reaches another Node's floating IP by the LAN rightly has no DNAT here.
@@ -440,7 +442,7 @@ pub fn sweep_inbound(
         let address = entry.connection.original_destination.ip();
         let goes_by_lan =
             entry.connection.server.ip() == address && !plan.exits.contains_key(&address);
-        !(goes_by_lan && entry.is_answered)
+        !(goes_by_lan && entry.is_answered) || has_stale_source(&entry.connection)
     });
     Entry::remove_all(netlink, &stale)
 }

@@ -9,6 +9,7 @@ use holdfast_api::v1;
 use ipnet::IpNet;
 
 use super::continuity::Received;
+use crate::netlink::ip::Networks;
 
 #[derive(Default)]
 pub struct DesiredState {
@@ -25,6 +26,8 @@ pub struct DesiredState {
     pub static_ips: Vec<IpAddr>,
     pub routes: BTreeMap<IpAddr, v1::PodRoute>,
     pub floating: BTreeMap<IpAddr, FloatingTarget>,
+    /// The ranges of the pools whose Pods reach each other from their floating IPs.
+    pub peer_ranges: Networks,
     /// Whether a selected Pod is about to start on this Node, or was a moment ago.
     pub awaits_pods: bool,
     pub has_assignments: bool,

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use super::desired_state::DesiredState;
+use super::floating_peers::FloatingPeers;
 use crate::files;
 use crate::netlink::bridge_ports::find_pod_link;
 use crate::netlink::network::Network;
@@ -41,6 +42,7 @@ pub struct FloatingPlan {
     pub blocked: BTreeSet<IpAddr>,
     /// Those of `local` whose Pod the kernel can tell from the next one with its address.
     pub guards: BTreeMap<IpAddr, Guard>,
+    pub peers: FloatingPeers,
 }
 
 impl FloatingPlan {

@@ -8,6 +8,7 @@
 //! | `options`, `failpoints`, `state` | configuration, test hooks, and the state shared with the rest of the agent |
 //! | `fence` | makes the kernel enforce the lease |
 //! | `cooling_ports` | keeps the ports of ended flows from other Pods |
+//! | `floating_peers` | knows which Pods reach each other from their floating IPs |
 //! | `floating` | ties a floating IP to its Pod's interface |
 //! | `continuity` | carries connections through a move, and decides which shared ports are safe |
 //! | `desired_state`, `backlog` | accumulate the leader's updates, and rate-limit Pod churn |
@@ -16,7 +17,7 @@
 //! | `announce`, `claims` | probe for an address, install it, and announce it |
 //! | `plan` | decides how each Pod's traffic is handled |
 //! | `probes`, `gateways`, `peers` | probe the reachability of gateways and Nodes |
-//! | `checks` | finds Node settings that would break Egress traffic |
+//! | `floating_checks`, `checks` | find Node settings that would break floating IPs and Egress traffic |
 //! | `ruleset`, `tables` | program the plan into nftables |
 //! | `traffic` | measures where connections stop, and which source ports they use |
 //! | `holds` | keeps unknown sources on hold while a selected Pod starts |
@@ -46,6 +47,8 @@ mod desired_state;
 mod failpoints;
 mod fence;
 mod floating;
+mod floating_checks;
+mod floating_peers;
 mod forwarder;
 mod gateways;
 mod hand_over;

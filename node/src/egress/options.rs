@@ -102,10 +102,20 @@ impl GatewayOptions {
         self.mark_mask - (route_class.0 << self.mark_mask.trailing_zeros())
     }
 
-    /// The whole mark of the Node's replies and ICMP errors to the Pods of other Nodes. They have
-    /// no mark of another program to keep.
-    pub(super) fn icmp_error_mark(&self) -> u32 {
-        0x7600_3000 & !self.mark_mask
+    /// The whole mark that makes one of the Node's own packets, such as an ICMP error, take a route
+    /// class. It has no mark of another program to keep.
+    ///
+    /// Within the mask, any value may be another program's. So the class goes into the highest bits
+    /// outside it.
+    pub(super) fn own_mark_for(&self, route_class: RouteClass) -> u32 {
+        let free_bits = (0..u32::BITS)
+            .rev()
+            .filter(|bit| self.mark_mask >> bit & 1 == 0);
+        let class: u32 = free_bits
+            .enumerate()
+            .map(|(from, to)| (route_class.0 >> from & 1) << to)
+            .sum();
+        (0x7600_3000 ^ class) & !self.mark_mask
     }
 
     pub(super) fn table_for(&self, route_class: RouteClass) -> u32 {

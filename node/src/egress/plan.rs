@@ -20,6 +20,9 @@ const NEVER_ROUTED: [&str; 4] = ["169.254.0.0/16", "224.0.0.0/3", "fe80::/10", "
 /// Stands for the Egress in the path of a floating IP.
 pub const FLOATING: &str = "(floating)";
 
+/// The link by which a Node reaches the Pods of Cilium.
+pub const CILIUM_LINK: &str = "cilium_host";
+
 /// The names of some links, by their index.
 pub type Links<'a> = BTreeMap<u32, &'a str>;
 
@@ -259,7 +262,14 @@ impl<'a> Plan<'a> {
     }
 
     /// Sends all traffic of this Node's Pods with floating IPs from those, whatever their Egresses say.
-    pub fn apply_floating(&mut self, floating: FloatingPlan) {
+    pub fn apply_floating(&mut self, mut floating: FloatingPlan) {
+        let ranges = &self.orders.peer_ranges;
+        floating.peers.ranges = ranges.clone();
+        floating.peers.hosted = self
+            .leased_ips()
+            .filter(|ip| ranges.contains(*ip))
+            .collect();
+
         let local = self
             .orders
             .floating
@@ -274,6 +284,10 @@ impl<'a> Plan<'a> {
             let Some(&address) = by_pod.get(&(route.pod_uid.as_str(), pod_ip.is_ipv4())) else {
                 continue;
             };
+            if ranges.contains(address) {
+                floating.peers.pods.insert(*pod_ip, address);
+            }
+
             let is_open = self.exits.contains_key(&address) && !floating.blocked.contains(pod_ip);
             let path = Path {
                 verdict: if is_open {

@@ -368,14 +368,6 @@ impl Tables<'_> {
             .map(|address| Family::from_address(address.network.addr()));
         for family in families.collect::<BTreeSet<_>>() {
             self.add_gateway_routes(RouteClass::TUNNEL, link, tunnel::next_hop(family).into())?;
-            self.rules.push(MarkRule {
-                family,
-                priority: self.options.rule_priority,
-                from_link: Some("lo".to_owned()),
-                mark: self.options.icmp_error_mark(),
-                mask: u32::MAX,
-                table: self.options.table_for(RouteClass::TUNNEL),
-            });
         }
         Ok(())
     }
@@ -515,11 +507,15 @@ impl Tables<'_> {
                 RouteHeader::RT_TABLE_MAIN.into(),
             )
         });
-        for rule in exceptions.chain([rule(
-            options.rule_priority,
-            None,
-            options.table_for(route_class),
-        )]) {
+
+        let forwarded = rule(options.rule_priority, None, options.table_for(route_class));
+        let own = MarkRule {
+            from_link: Some("lo".to_owned()),
+            mark: options.own_mark_for(route_class),
+            mask: u32::MAX,
+            ..forwarded
+        };
+        for rule in exceptions.chain([forwarded, own]) {
             if !self.rules.contains(&rule) {
                 self.rules.push(rule);
             }

@@ -81,7 +81,7 @@ pub fn first_address_after(network: IpNet) -> Option<IpAddr> {
 }
 
 /// A set of addresses, as networks in order that do not overlap.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Networks(Vec<IpNet>);
 
 impl Networks {

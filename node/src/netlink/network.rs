@@ -27,6 +27,8 @@ const IFLA_MASTER: u16 = 10;
 const IFLA_LINKINFO: u16 = 18;
 const IFLA_INFO_KIND: u16 = 1;
 const IFLA_INFO_DATA: u16 = 2;
+const IFLA_INFO_SLAVE_DATA: u16 = 5;
+const IFLA_BRPORT_MODE: u16 = 4;
 const IFLA_VLAN_ID: u16 = 1;
 const IFLA_IFALIAS: u16 = 20;
 const IFA_ADDRESS: u16 = 1;
@@ -47,6 +49,8 @@ pub struct Link {
     pub mtu: u32,
     /// The bridge of which it is a port.
     pub master: Option<u32>,
+    /// Whether that bridge may send a frame back by this port.
+    pub has_hairpin_mode: bool,
     pub flags: LinkFlags,
     pub vlan: Option<Vlan>,
 }
@@ -208,6 +212,10 @@ fn parse_link(payload: &[u8]) -> Option<(u32, Link)> {
         mac: attributes.get_array(IFLA_ADDRESS),
         mtu: u32::from_ne_bytes(attributes.get_array(IFLA_MTU)?),
         master: attributes.get_array(IFLA_MASTER).map(u32::from_ne_bytes),
+        has_hairpin_mode: attributes
+            .get(IFLA_LINKINFO)
+            .and_then(|info| info.get(IFLA_INFO_SLAVE_DATA)?.get_array(IFLA_BRPORT_MODE))
+            == Some([1]),
         flags: header.flags,
         vlan: parse_vlan(attributes),
     };

@@ -786,7 +786,7 @@
       panel: New connections
     - name: agent_egress_dropped_packets_total
       help: Packets dropped to keep them from leaving with the wrong source IP
-      labels: {reason: [unplaced, unknown, stray, misdirected]}
+      labels: {reason: [unplaced, unknown, stray, misdirected, untracked]}
       panel: Dropped packets
     - name: agent_egress_unknown_pod_packets_total
       help: Packets that left the cluster without egress SNAT because the agent did not know their Pod yet

@@ -22,7 +22,7 @@ use holdfast_announce::Lan;
 use holdfast_api::v1;
 use holdfast_api::v1::traffic_report::Step;
 use tokio::sync::mpsc::UnboundedSender;
-use tracing::{debug, debug_span, warn};
+use tracing::{debug, debug_span, info, warn};
 
 use self::schedule::Schedule;
 use super::announce::Claim;
@@ -40,7 +40,8 @@ use super::ruleset::{ANSWERED, INET};
 use super::saved_routes::SavedRoutes;
 use super::state::State;
 use super::status::{DataPlaneStatus, OrderId, Reporter};
-use super::traffic::{Measurements, spawn_monitor};
+use super::traffic::{Drops, Measurements, spawn_monitor};
+use crate::netlink::ip::Networks;
 use crate::netlink::neighbours::{AddressClaim, Addressee};
 use crate::netlink::network::Network;
 use crate::netlink::nft::{self, KernelTable};
@@ -51,6 +52,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub enum Event {
     Order(OrderId, Box<v1::NodeOrder>),
+    /// As in [`DesiredState::peer_ranges`].
+    PeerRanges(Networks),
     /// A host on the LAN has claimed an IP by ARP or NDP.
     AddressClaimed(AddressClaim),
     /// The lease has expired, or is valid again.
@@ -95,6 +98,8 @@ pub struct DataPlane {
     /// Whether the last pass got as far as writing the rules.
     has_rules: bool,
     last_flush: Option<Instant>,
+    /// The next pass reports these with the Node's health.
+    drops: Drops,
 
     network: Network,
     /// The time since which a bridge has had no known uplink.
@@ -164,6 +169,7 @@ impl DataPlane {
             is_settled: false,
             has_rules: false,
             last_flush: None,
+            drops: Drops::default(),
             network,
             claims,
             resolving_since: None,
@@ -238,6 +244,15 @@ impl DataPlane {
                 self.backlog.push(*order, &self.orders, now);
                 self.received = id;
             }
+            Event::PeerRanges(ranges) if ranges == self.orders.peer_ranges => {}
+            Event::PeerRanges(ranges) => {
+                info!(
+                    ?ranges,
+                    "the pools whose Pods see each other's floating IPs have changed"
+                );
+                self.orders.peer_ranges = ranges;
+                self.request_update(now);
+            }
             Event::AddressClaimed(claim) => {
                 return Continue(self.handle_address_claim(claim, now));
             }
@@ -295,7 +310,9 @@ impl DataPlane {
             report,
             full_blocks,
             contested_routers,
+            drops,
         } = measured;
+        self.drops = drops;
         self.claims.advertiser.yield_routers(contested_routers);
         if self
             .forwarder

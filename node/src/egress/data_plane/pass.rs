@@ -449,7 +449,9 @@ impl DataPlane {
         self.state.readings().has_no_restart_helper = settings.advertising.has_no_restart_helper;
 
         let mapped = plan.mapped_floating_ips().map(|(address, _)| address);
-        self.reporter.next.mappings = Some(plan.orders.digest_mappings(mapped));
+        let mut mappings = plan.orders.digest_mappings(mapped);
+        mappings.warnings = plan.list_floating_warnings(&self.drops.inbound);
+        self.reporter.next.mappings = Some(mappings);
 
         let health = self
             .reporter
@@ -465,6 +467,7 @@ impl DataPlane {
             health.warnings.extend(plan.check_bridge_uplinks());
         }
         health.warnings.extend(plan.floating.describe_unguarded());
+        health.warnings.extend(self.drops.describe_untracked());
         health
             .warnings
             .extend(self.claims.advertiser.describe_short_routes());

@@ -249,13 +249,36 @@ pub fn match_hooked_links(links: &BTreeMap<u32, &str>) -> impl Iterator<Item = R
         .map(|(index, name)| Rule::any().oif(*index).oifname(name))
 }
 
+/// Rules that let this Node pass another Node's packet on to one of its own Pods. That claims no IP
+/// on the LAN.
+fn accept_deliveries(table: &mut Table, pods: &[IpAddr]) -> Vec<Rule> {
+    if pods.is_empty() {
+        return Vec::new();
+    }
+    table.add_set("bridged-peers", pods.iter().copied());
+
+    let packets = [
+        Rule::ip(Family::V4),
+        Rule::ip(Family::V6).not_equals(NEXT_HEADER, [ICMPV6]),
+        Rule::ip(Family::V6).not_equals(ICMPV6_TYPE, [NEIGHBOUR_ADVERTISEMENT]),
+    ];
+    let accept = |rule: Rule| {
+        rule.in_set(Field::Destination, "bridged-peers")
+            .not_in_set(Field::Source, "carried")
+            .accept()
+    };
+    packets.map(accept).into()
+}
+
 /// The hooks and the checked addresses, which the data plane writes. `held` has the IPs that this
-/// Node may translate to.
+/// Node may translate to. `bridged_peers` has its Pods that get packets from other Nodes' floating
+/// IPs, and are behind an uplink.
 pub fn build_check_table(
     fenced: &Networks,
     held: impl IntoIterator<Item = IpAddr>,
     uplinks: &BTreeMap<u32, &str>,
     ports: &BTreeMap<u32, &str>,
+    bridged_peers: &[IpAddr],
 ) -> Table {
     let fenced_claims = match_claims()
         .into_iter()
@@ -278,10 +301,12 @@ pub fn build_check_table(
 
     let mut table = Table::new(TABLE);
     table.add_interval_set("fenced", fenced);
+    let deliveries = accept_deliveries(&mut table, bridged_peers);
     table.add_chain(
         "fence",
         None,
         by_source
+            .chain(deliveries)
             .chain(foreign)
             .chain(fenced_claims.map(|(rule, _)| rule.goto("if-leased"))),
     );

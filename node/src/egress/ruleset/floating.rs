@@ -4,10 +4,12 @@ use std::net::IpAddr;
 
 use netlink_packet_netfilter::nftables::InetHookNumber::{LocalOut, PreRouting};
 
-use super::{INET, NEW, for_both_families};
+use super::floating_peers::{PEER_RANGES, match_outside, match_peer_traffic};
+use super::{DNAT, INET, NEW, for_both_families};
 use crate::egress::options::RouteClass;
-use crate::egress::plan::Plan;
+use crate::egress::plan::{CILIUM_LINK, Plan};
 use crate::netlink::ip::{Family, octets};
+use crate::netlink::network::Route;
 use crate::netlink::nft::Field::{self, Destination, OriginalDestination, Source};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
 
@@ -18,6 +20,26 @@ pub const FLOATING_HERE: &str = "floating-here";
 const BLOCKED: &str = "floating-blocked";
 /// Before kube-proxy and host ports, so that no port of the IP leads elsewhere.
 const PRIORITY: i32 = -101;
+/// The bits that Cilium sets in the mark of a packet from one of this Node's Pods.
+const CILIUM_POD_MARK: u32 = 0xf00;
+
+/// The chain that counts a floating IP's new inbound connections before routing, and after the
+/// Node's firewall.
+pub fn inbound_chain_name(address: IpAddr) -> String {
+    format!("to-{address}").replace(':', ".")
+}
+
+/// Rules for a NAT chain on either side of the firewall.
+pub fn count_inbound() -> [Rule; 2] {
+    // A firewall usually treats Pods and Nodes apart, so their connections would hide the fault.
+    for_both_families(|rule| {
+        rule.in_set(OriginalDestination, FLOATING_HERE)
+            .not_in_set(Source, "cluster")
+            .not_in_set(Source, "nodes")
+            .not_in_set(Source, "held")
+            .jump("count-inbound")
+    })
+}
 
 /// The elements to remove and to add, in order to end mappings in tables that otherwise stay.
 pub fn build_ended_sets(ended: &[(IpAddr, IpAddr)]) -> [Table; 2] {
@@ -36,7 +58,7 @@ pub fn accept_inbound() -> [Rule; 2] {
     })
 }
 
-/// Rules for the chain `translate`. A Pod would drop a packet from its own address.
+/// Rules for the chain `translate`. They concern a client on the same Node as its server.
 pub fn translate_hairpins() -> [Rule; 2] {
     for_both_families(|rule| {
         rule.in_set(OriginalDestination, FLOATING_HERE)
@@ -56,11 +78,8 @@ pub fn accept_replies() -> [Rule; 2] {
 }
 
 /// Rules for the chain `replies`. A pool's own gateway must get the replies to inbound connections.
-pub fn route_replies() -> [Rule; 2] {
-    for_both_families(|rule| {
-        rule.not_in_set(Destination, "internal")
-            .vmap(OriginalDestination, "floating-replies")
-    })
+pub fn route_replies() -> impl Iterator<Item = Rule> {
+    match_outside().map(|rule| rule.vmap(OriginalDestination, "floating-replies"))
 }
 
 impl Plan<'_> {
@@ -84,6 +103,21 @@ impl Plan<'_> {
         })
         .into_iter()
         .filter(move |_| is_needed)
+    }
+
+    /// Rules for the chain `steer`, ahead of the exemptions.
+    pub(super) fn steer_peer_traffic(&self) -> Vec<Rule> {
+        if self.floating.peers.pods.is_empty() {
+            return Vec::new();
+        }
+
+        let blocked = match_peer_traffic(Source).map(|rule| {
+            rule.in_set(Source, BLOCKED)
+                .keep_if_unmatchable()
+                .goto("unplaced")
+        });
+        let others = match_peer_traffic(Source).map(|rule| rule.vmap(Source, "pods"));
+        [blocked, others].concat()
     }
 
     pub(super) fn add_floating_chains(&self, table: &mut Table) {
@@ -129,20 +163,102 @@ impl Plan<'_> {
         table.add_chain(
             "floating-in",
             Some(Hook::Dnat(PreRouting, PRIORITY)),
-            hosted
-                .clone()
+            count_inbound()
                 .into_iter()
+                .chain(hosted.clone())
+                .chain(match_peer_traffic(Source).map(Rule::accept))
                 .chain(from_outside)
                 .chain(of_pods),
         );
         table.add_chain("floating-out", Some(Hook::Dnat(LocalOut, PRIORITY)), hosted);
 
-        let hairpins = self.mapped_floating_ips().map(|(address, pod)| {
-            Rule::ip(Family::from_address(pod))
-                .equals(Source, octets(pod))
+        self.add_inbound_counters(table);
+        self.add_hairpin_chain(table);
+        self.add_cilium_chain(table);
+    }
+
+    fn add_inbound_counters(&self, table: &mut Table) {
+        let mut chains = Vec::new();
+        for (address, _) in self.mapped_floating_ips() {
+            let steps =
+                [Rule::any().oif(0), Rule::any()].map(|rule| rule.counter().return_to_caller());
+            table.add_chain(&inbound_chain_name(address), None, steps);
+            chains.push((address, Value::Goto(inbound_chain_name(address))));
+        }
+
+        table.add_map("inbound-counters", SetKind::ToChain, chains);
+        table.add_chain(
+            "count-inbound",
+            None,
+            for_both_families(|rule| rule.vmap(OriginalDestination, "inbound-counters")),
+        );
+    }
+
+    fn add_hairpin_chain(&self, table: &mut Table) {
+        let from_pod =
+            |pod: IpAddr| Rule::ip(Family::from_address(pod)).equals(Source, octets(pod));
+
+        // A Pod would drop a packet from its own address.
+        let to_itself = self.mapped_floating_ips().map(|(address, pod)| {
+            from_pod(pod)
                 .equals(Destination, octets(pod))
                 .snat(address, None)
         });
-        table.add_chain("hairpin", None, hairpins);
+
+        // A peer must see the floating IP or nothing, as it would from another Node.
+        let to_peers = self.floating.peers.pods.iter().flat_map(|(pod, address)| {
+            let to_peer = from_pod(*pod).in_set(OriginalDestination, PEER_RANGES);
+            let translate = to_peer
+                .clone()
+                .not_in_set(Source, BLOCKED)
+                .snat(*address, None);
+            let if_hosted = self.exits.contains_key(address).then_some(translate);
+            if_hosted.into_iter().chain([to_peer.goto("unplaced")])
+        });
+        table.add_chain("hairpin", None, to_itself.chain(to_peers));
+    }
+
+    /// Cilium delivers a reply straight to the client, past the conntrack entry that would undo its
+    /// DNAT. An SNAT brings the reply back to the Node. Cilium has such a rule itself, unless it
+    /// both masquerades in eBPF and replaces kube-proxy.
+    fn add_cilium_chain(&self, table: &mut Table) {
+        let Some(link) = self.network.link_named(CILIUM_LINK) else {
+            return;
+        };
+
+        // With Cilium's endpoint routes, each Pod has its own link, and replies pass conntrack.
+        let has_endpoint_routes = self
+            .network
+            .main_routes
+            .iter()
+            .any(|route| route.link != link && self.is_route_to_local_pod(route));
+        if has_endpoint_routes {
+            return;
+        }
+
+        let routers = self
+            .network
+            .addresses
+            .iter()
+            .filter(|own| own.link == link)
+            .map(|own| own.network.addr());
+        let rules = routers
+            .filter(|router| !matches!(router, IpAddr::V6(six) if six.is_unicast_link_local()))
+            .map(|router| {
+                Rule::ip(Family::from_address(router))
+                    .oifname(CILIUM_LINK)
+                    .has_mark(CILIUM_POD_MARK, CILIUM_POD_MARK)
+                    .has_any_of(Field::Status, DNAT)
+                    .in_set(OriginalDestination, "fenced")
+                    .snat(router, None)
+            });
+
+        // After the chain `hairpin`, and after Cilium's own rule.
+        table.add_chain("cilium-hairpin", Some(Hook::Snat(101)), rules);
+    }
+
+    fn is_route_to_local_pod(&self, route: &Route) -> bool {
+        let first = route.destination.addr();
+        route.destination == first.into() && self.pods.get(&first).is_some_and(|pod| pod.is_local)
     }
 }

@@ -8,13 +8,14 @@ use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn, PreRo
 use super::floating;
 use super::measure::COUNT_GUEST_REPLY;
 use super::{
-    ACK, ASSURED, ESTABLISHED_OR_RELATED, INET, NEW, ORIGINAL, RELATED, REPLY, SELECTED, SYN,
-    TCP_FLAGS, for_both_families,
+    ACK, ASSURED, ESTABLISHED_OR_RELATED, INET, NEW, ORIGINAL, REPLY, SELECTED, SYN, TCP_FLAGS,
+    for_both_families,
 };
+use crate::egress::options::RouteClass;
 use crate::egress::plan::Plan;
 use crate::netlink::conntrack::{TCP, UDP};
 use crate::netlink::ip::Family;
-use crate::netlink::nft::Field::{self, Destination, OriginalSource, Source};
+use crate::netlink::nft::Field::{self, Destination, Source};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, TableId, Value};
 use crate::netlink::{tunnel, vlan};
 
@@ -153,6 +154,7 @@ impl Plan<'_> {
             .jump("to-node");
         self.add_vip_chains(table);
         self.add_static_guard(table);
+        self.add_floating_guard(table);
         let input = foreign
             .into_iter()
             .chain([to_node])
@@ -162,7 +164,11 @@ impl Plan<'_> {
             .into_iter()
             .chain(self.restore_mark_rules());
         table.add_chain("forward", Some(Hook::Filter(Forward, -400)), forward);
+        self.add_output_chain(table);
+    }
 
+    /// Handles the Node's own packets about the Pods' connections, before conntrack sees them.
+    fn add_output_chain(&self, table: &mut Table) {
         // The Node routes a bridged Pod's packets back onto the link that they came from, and would
         // send ICMP redirects to both ends.
         let to_pod = Family::BOTH
@@ -178,35 +184,37 @@ impl Plan<'_> {
         let tickles = [SELECTED, RESETTING].map(|set| {
             for_both_families(|rule| is_tickle(rule).in_set(Destination, set).notrack())
         });
-        // The Node's own errors about a tunnelled connection, such as "fragmentation needed", pass
-        // no prerouting.
-        let errors = for_both_families(|rule| {
-            let is_error = rule
-                .has_any_of(Field::State, RELATED)
-                .equals(Field::Direction, REPLY);
-            let to_guest = is_error
-                .in_set(OriginalSource, "remote")
-                .not_in_set(Field::ReplySource, "internal");
-            to_guest
-                .set_mark(u32::MAX, self.options.icmp_error_mark())
-                .goto("icmp-error")
-        });
-        // An error after SNAT comes from the egress IP, which the Pod's Node would not let onto its
-        // bridge.
-        let sources = self.node_ips().map(|own| {
-            let family = Family::from_address(own);
-            Rule::ip(family)
-                .l4proto(family.pick(1, 58))
-                .in_set(Source, "held")
-                .set_icmp_source(own)
-        });
-        table.add_chain("icmp-error", None, sources);
+        let errors = self.add_error_chains(table);
+
         // UDP, and so the tunnel, needs none of these.
         let rules = [Rule::any().l4proto(UDP).accept()]
             .into_iter()
             .chain(redirects)
             .chain(tickles.concat());
         table.add_chain("raw-output", Some(Hook::Reroute(-300)), rules.chain(errors));
+    }
+
+    /// A connection gets only one DNAT, so a Service with a floating IP as its endpoint would lead
+    /// to the Node's own sockets.
+    fn add_floating_guard(&self, table: &mut Table) {
+        if self.orders.list_local_floating_ips().next().is_none() {
+            return;
+        }
+
+        // IPVS chooses its endpoint only in this hook, at priority 99.
+        let to_node = for_both_families(|rule| rule.in_set(Destination, "held").goto("refuse"));
+        table.add_chain("floating-guard", Some(Hook::Filter(LocalIn, 110)), to_node);
+        table.add_chain(
+            "refuse",
+            None,
+            [
+                // The Node may have taken the IP as the source of its own connection.
+                Rule::any().equals(Field::Direction, REPLY).accept(),
+                Rule::any().jump("allowed-icmp"),
+                Rule::any().l4proto(TCP).reject_with_tcp_reset(),
+                Rule::any().goto("stray"),
+            ],
+        );
     }
 
     /// Another program moves a static egress IP, so a Node has it before it has its connections. It
@@ -269,7 +277,7 @@ impl Plan<'_> {
                 [
                     record,
                     Rule::any()
-                        .set_mark(u32::MAX, self.options.icmp_error_mark())
+                        .set_mark(u32::MAX, self.options.own_mark_for(RouteClass::TUNNEL))
                         .goto("clamp"),
                 ],
             );

@@ -4,6 +4,7 @@ use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, PreRouting};
 use netlink_packet_netfilter::nftables::MetaKey;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
+use super::floating_peers::match_peer_traffic;
 use super::{BRIDGE, SelectedTraffic, TUNNEL, for_both_families};
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Verdict};
@@ -131,6 +132,7 @@ impl Plan<'_> {
                 .equals(Field::Meta(MetaKey::PacketType), [0])
                 .accept(),
         ];
+        rules.extend(match_peer_traffic(Source).map(|rule| rule.vmap(Source, "from-pods")));
         for (far, pod, map, pods) in [
             (Destination, Source, "from-pods", outward),
             (Source, Destination, "to-pods", inward),

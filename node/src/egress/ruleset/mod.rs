@@ -6,17 +6,21 @@
 //! | `marks` | borrow a packet's mark for the routing decision |
 //! | `unknown` | hold, drop or count the packets of unknown Pods |
 //! | `measure` | count new connections along their path |
+//! | `floating_peers` | match the Pods that see each other's floating IPs |
 //! | `ties` | keep a floating IP from the next Pod with its Pod's address |
 //! | `steer` | choose the route of a packet |
 //! | `ports` | choose source ports |
 //! | `snat` | apply SNAT, and check the result |
 //! | `floating` | apply DNAT to floating IPs |
+//! | `icmp_errors` | route the Node's own errors |
 //! | `guard` | protect egress IPs and the tunnel, and reset connections |
 //! | `links` | set the MAC addresses of frames in the tunnel and on a Linux bridge |
 
 mod dispatch;
 mod floating;
+mod floating_peers;
 mod guard;
+mod icmp_errors;
 mod links;
 mod marks;
 mod measure;
@@ -32,7 +36,8 @@ use std::net::IpAddr;
 use netlink_packet_netfilter::NetfilterProtoFamily;
 
 use self::dispatch::BYPASS_CHAIN;
-pub use self::floating::{FLOATING_HERE, build_ended_sets};
+pub use self::floating::{FLOATING_HERE, build_ended_sets, inbound_chain_name};
+use self::floating_peers::match_peer_traffic;
 pub use self::guard::{MISDIRECTED, MISDIRECTED_TIMEOUT, build_nat_hook_table, build_reset_set};
 pub use self::measure::{
     ANSWERED, ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, PathId,
@@ -53,7 +58,9 @@ pub const INET: TableId = TableId(NetfilterProtoFamily::Inet, "holdfast");
 pub const BRIDGE: TableId = TableId(NetfilterProtoFamily::Bridge, "holdfast");
 pub const TUNNEL: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast");
 /// The chains that count and drop. Each is named for its reason.
-pub const DROP_CHAINS: [&str; 4] = ["unplaced", "unknown", "stray", MISDIRECTED];
+pub const DROP_CHAINS: [&str; 5] = ["unplaced", "unknown", "stray", MISDIRECTED, NOTRACK_CHAIN];
+/// The one for packets that a proxy or a firewall has exempted from conntrack.
+pub const NOTRACK_CHAIN: &str = "untracked";
 /// The set of all Pods that an Egress selects, as far as they concern this Node.
 pub const SELECTED: &str = "selected";
 /// The set of this Node's Pods that no Egress selects. These are most Pods, so chains accept their
@@ -66,10 +73,11 @@ const VERIFIED: &str = "verified";
 /// The destinations to which an Egress applies, by Pod.
 pub type SelectedTraffic = BTreeMap<IpAddr, Ranges<bool>>;
 
-/// Bits of `ct state`: new, related, established or related, and invalid or untracked.
+/// Bits of `ct state`: new, related, established or related, untracked, and invalid or untracked.
 const NEW: [u8; 4] = 0b1000u32.to_ne_bytes();
 const RELATED: [u8; 4] = 0b100u32.to_ne_bytes();
 const ESTABLISHED_OR_RELATED: [u8; 4] = 0b110u32.to_ne_bytes();
+const NOTRACK: [u8; 4] = 0b100_0000u32.to_ne_bytes();
 const UNTRACKED: [u8; 4] = 0b100_0001u32.to_ne_bytes();
 /// Bits of `ct status`.
 const ASSURED: [u8; 4] = 0x4u32.to_ne_bytes();
@@ -163,6 +171,7 @@ impl Plan<'_> {
             self.held_ips(),
             &self.uplinks,
             &self.ports,
+            &self.list_bridged_peers(),
         )
     }
 
@@ -170,6 +179,7 @@ impl Plan<'_> {
     fn add_exempt_sets(&self, table: &mut Table) {
         table.add_interval_set("internal", &self.internal);
         table.add_interval_set("lans", &self.lans.iter().copied().collect());
+        self.add_peer_sets(table);
     }
 
     /// Rules that accept the traffic to exempt destinations.
@@ -205,10 +215,14 @@ impl Plan<'_> {
                 .in_set(OriginalDestination, "internal")
                 .accept()
         });
+        let to_peers = match_peer_traffic(OriginalSource).map(Rule::return_to_caller);
         table.add_chain(
             "exempt",
             None,
-            self.exempt_rules().into_iter().chain(original_destination),
+            to_peers
+                .into_iter()
+                .chain(self.exempt_rules())
+                .chain(original_destination),
         );
     }
 

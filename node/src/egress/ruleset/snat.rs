@@ -96,6 +96,7 @@ impl Plan<'_> {
             from_guest(rule).vmap(Source, "guest-snat")
         }));
         rules.extend(track_bgp_connections(table));
+        rules.extend(floating::count_inbound());
         rules.extend(floating::translate_hairpins());
         // The kernel may choose an egress IP as the Node's own source, briefly or if it has no
         // other.

@@ -8,8 +8,8 @@ use super::floating;
 use super::measure::COUNT_ATTEMPT;
 use super::ties;
 use super::{
-    ASSURED, CONFIRMED, DNAT, NEW, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS, UNTRACKED,
-    accept_unselected_pods, exit_chain_name, for_both_families,
+    ASSURED, CONFIRMED, DNAT, NEW, NOTRACK, NOTRACK_CHAIN, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS,
+    UNTRACKED, accept_unselected_pods, exit_chain_name, for_both_families,
 };
 use crate::egress::cooling_ports;
 use crate::egress::options::RouteClass;
@@ -30,6 +30,13 @@ fn match_syn(rule: Rule) -> Rule {
 
 fn goto_opening_unless_assured(rule: Rule) -> Rule {
     rule.has_none_of(Field::Status, ASSURED).goto("opening")
+}
+
+/// Such a packet can get no SNAT. Or it is bound for a proxy, which would send from the Node's IP.
+fn drop_untracked() -> Rule {
+    Rule::any()
+        .has_any_of(Field::State, NOTRACK)
+        .goto(NOTRACK_CHAIN)
 }
 
 impl Plan<'_> {
@@ -67,6 +74,7 @@ impl Plan<'_> {
         // another Node by now.
         rules.extend(accept_unselected_pods());
         rules.push(Rule::any().equals(Field::Direction, REPLY).goto("replies"));
+        rules.extend(self.steer_peer_traffic());
         rules.extend(self.exempt_rules());
         rules.extend(self.drop_blocked_pods());
         // A connection with SNAT was forwarded, so its packets are spared the route lookup.
@@ -89,12 +97,19 @@ impl Plan<'_> {
             rules,
         );
         self.add_unknown_source_chain(table, |rule| rule.has_any_of(Field::State, NEW));
-        let to_tunnel = self
-            .route_class_rules(RouteClass::TUNNEL)
+        let to_tunnel = [drop_untracked()]
             .into_iter()
+            .chain(self.route_class_rules(RouteClass::TUNNEL))
             .chain([goto_opening_unless_assured(Rule::any())]);
         table.add_chain("to-tunnel", None, to_tunnel);
 
+        self.add_reply_chain(table);
+        add_tunnel_input_chain(table);
+        add_opening_chains(table, tunnel_mtu);
+        self.add_exit_chains(table);
+    }
+
+    fn add_reply_chain(&self, table: &mut Table) {
         let remote = for_both_families(|rule| {
             rule.in_set(ReplyDestination, "carried")
                 .in_set(Destination, "remote")
@@ -132,58 +147,11 @@ impl Plan<'_> {
                 local,
                 late,
                 former,
-                floating::route_replies(),
             ]
-            .concat(),
+            .into_iter()
+            .flatten()
+            .chain(floating::route_replies()),
         );
-
-        let mut rules = vec![Rule::any().equals(Field::Direction, REPLY).accept()];
-        // A connection to a VIP of this Node never leaves it, so it must not count as one that
-        // fails to.
-        rules.extend(for_both_families(|rule| {
-            let first = rule
-                .has_none_of(Field::Status, CONFIRMED)
-                .in_set(Source, "remote");
-            first
-                .has_bits(Field::DestinationType, u32::MAX, RTN_LOCAL)
-                .goto("clamp")
-        }));
-        // Nor does one to a host port there, so it must not take the route of the pool's gateway.
-        rules.extend(for_both_families(|rule| {
-            rule.has_any_of(Field::Status, DNAT)
-                .in_set(Source, "remote")
-                .in_set(Destination, "cluster")
-                .goto("clamp")
-        }));
-
-        rules.extend(for_both_families(|rule| rule.vmap(Source, "guests")));
-        table.add_chain(
-            "from-tunnel",
-            None,
-            rules.into_iter().chain([Rule::any().goto("stray")]),
-        );
-
-        // Also connections that leave from their Pod's Node get small segments, because the address
-        // may move.
-        let clamp = |family: Family| {
-            let size = u16::try_from(tunnel_mtu?.checked_sub(family.pick(40, 60))?).ok()?;
-            Some(match_syn(Rule::ip(family)).clamp_mss(size))
-        };
-        table.add_chain("clamp", None, Family::BOTH.into_iter().filter_map(clamp));
-        let first = Rule::any().has_none_of(Field::Status, CONFIRMED);
-        let retransmitted = match_syn(Rule::any())
-            .has_any_of(Field::Status, CONFIRMED)
-            .not_equals(Field::Direction, REPLY);
-        table.add_chain(
-            "opening",
-            None,
-            [
-                first.jump(COUNT_ATTEMPT),
-                retransmitted.jump(COUNT_ATTEMPT),
-                Rule::any().goto("clamp"),
-            ],
-        );
-        self.add_exit_chains(table);
     }
 
     /// Rules that accept packets from other machines, which cannot be from an unknown Pod of this
@@ -214,9 +182,19 @@ impl Plan<'_> {
                 self.route_class_rules(RouteClass::BRIDGED),
             );
         }
+        table.add_chain(
+            "no-connection",
+            None,
+            [drop_untracked(), Rule::any().discard()],
+        );
+
         for (address, exit) in &self.exits {
             // Without a connection there is no NAT.
-            let mut rules = vec![Rule::any().has_any_of(Field::State, UNTRACKED).discard()];
+            let mut rules = vec![
+                Rule::any()
+                    .has_any_of(Field::State, UNTRACKED)
+                    .goto("no-connection"),
+            ];
             if let Some(it) = self
                 .orders
                 .assignments
@@ -259,4 +237,56 @@ impl Plan<'_> {
             table.add_chain(&exit_chain_name(*address), None, rules);
         }
     }
+}
+
+fn add_tunnel_input_chain(table: &mut Table) {
+    let mut rules = vec![Rule::any().equals(Field::Direction, REPLY).accept()];
+    // A connection to a VIP of this Node never leaves it, so it must not count as one that
+    // fails to.
+    rules.extend(for_both_families(|rule| {
+        let first = rule
+            .has_none_of(Field::Status, CONFIRMED)
+            .in_set(Source, "remote");
+        first
+            .has_bits(Field::DestinationType, u32::MAX, RTN_LOCAL)
+            .goto("clamp")
+    }));
+    // Nor does one to a host port there, so it must not take the route of the pool's gateway.
+    rules.extend(for_both_families(|rule| {
+        rule.has_any_of(Field::Status, DNAT)
+            .in_set(Source, "remote")
+            .in_set(Destination, "cluster")
+            .goto("clamp")
+    }));
+
+    rules.extend(for_both_families(|rule| rule.vmap(Source, "guests")));
+    table.add_chain(
+        "from-tunnel",
+        None,
+        rules.into_iter().chain([Rule::any().goto("stray")]),
+    );
+}
+
+/// The chains for the packets of a connection until conntrack calls it assured.
+fn add_opening_chains(table: &mut Table, tunnel_mtu: Option<u32>) {
+    // Also connections that leave from their Pod's Node get small segments, because the address
+    // may move.
+    let clamp = |family: Family| {
+        let size = u16::try_from(tunnel_mtu?.checked_sub(family.pick(40, 60))?).ok()?;
+        Some(match_syn(Rule::ip(family)).clamp_mss(size))
+    };
+    table.add_chain("clamp", None, Family::BOTH.into_iter().filter_map(clamp));
+    let first = Rule::any().has_none_of(Field::Status, CONFIRMED);
+    let retransmitted = match_syn(Rule::any())
+        .has_any_of(Field::Status, CONFIRMED)
+        .not_equals(Field::Direction, REPLY);
+    table.add_chain(
+        "opening",
+        None,
+        [
+            first.jump(COUNT_ATTEMPT),
+            retransmitted.jump(COUNT_ATTEMPT),
+            Rule::any().goto("clamp"),
+        ],
+    );
 }

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, PostRouting, PreRouting};
 
+use super::floating_peers::{PEER_RANGES, match_peer_traffic};
 use super::{REPLY, for_both_families};
 use crate::egress::floating::Guard;
 use crate::egress::plan::Plan;
@@ -91,6 +92,10 @@ impl Plan<'_> {
         })
         .to_vec();
         rules.push(Rule::any().equals(Field::Direction, REPLY).accept());
+        rules.extend(for_both_families(|rule| {
+            rule.in_set(OriginalDestination, PEER_RANGES).goto("stray")
+        }));
+        rules.extend(match_peer_traffic(Source).map(|rule| rule.goto("stray")));
         rules.extend(self.exempt_rules());
         rules.push(Rule::any().goto("stray"));
         table.add_chain("other-pod", None, rules);

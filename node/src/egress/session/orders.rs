@@ -56,6 +56,12 @@ impl Session {
             warn!(%error, "cannot save the new witnesses; the previous ones stay in effect");
         }
         self.is_heartbeat_due = take(&mut order.report_now);
+
+        if let Some(ranges) = &extension.peer_ranges {
+            let cidrs = ranges.cidrs.iter().filter_map(|cidr| cidr.parse().ok());
+            self.outputs
+                .push(Output::DataPlane(Event::PeerRanges(cidrs.collect())));
+        }
         let id = stream.received;
         if order != v1::NodeOrder::default() {
             self.update_route_digests(&order);

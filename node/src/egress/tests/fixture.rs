@@ -115,6 +115,7 @@ impl Node {
             alias: String::new(),
             mac,
             mtu: 1500,
+            has_hairpin_mode: false,
             master: None,
             vlan: None,
             flags: LinkFlags::Up | LinkFlags::LowerUp,

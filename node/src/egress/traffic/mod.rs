@@ -4,6 +4,7 @@
 //! It has its own thread, because listing a large conntrack table must not delay a failover.
 
 mod daemons;
+mod drops;
 mod paths;
 mod ports;
 
@@ -19,6 +20,8 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use self::daemons::Daemons;
+use self::drops::DropTracker;
+pub use self::drops::Drops;
 use self::paths::{Counts, Example, PathTracker, STALL_EXPIRY, STALL_GRACE};
 use super::cooling_ports::is_placeholder;
 use super::plan::{FullBlock, Plan};
@@ -50,6 +53,7 @@ pub struct Targets {
     paths: BTreeMap<PathId, bool>,
     blocks: BTreeMap<IpAddr, Ranges<u32>>,
     hosted: BTreeSet<IpAddr>,
+    floating: BTreeSet<IpAddr>,
     /// The Node of each selected Pod, and its egress IP by destination.
     pods: BTreeMap<IpAddr, (String, Ranges<Option<IpAddr>>)>,
 }
@@ -74,6 +78,10 @@ impl Targets {
             paths: plan.measured_paths(),
             blocks,
             hosted: plan.exits.keys().copied().collect(),
+            floating: plan
+                .mapped_floating_ips()
+                .map(|(address, _)| address)
+                .collect(),
             pods,
         }
     }
@@ -91,6 +99,7 @@ pub struct Measurements {
     pub full_blocks: BTreeSet<FullBlock>,
     /// The routers to which another BGP daemon of this Node tries to connect.
     pub contested_routers: BTreeSet<IpAddr>,
+    pub drops: Drops,
 }
 
 /// The data plane's handle. The thread ends when it is dropped.
@@ -145,6 +154,7 @@ struct Monitor {
     /// The time since which replies to each IP have been misdirected.
     misdirected: BTreeMap<IpAddr, Instant>,
     daemons: Daemons,
+    drops: DropTracker,
     /// Conntrack's count of failed insertions, and when it last grew.
     nat_failures: (u64, Option<Instant>),
     /// When the last audit began, and how long it took.
@@ -188,6 +198,8 @@ impl Monitor {
         } else {
             nft::read_counters(netlink, INET)?
         };
+        self.latest.drops = self.drops.add_sample(&counters, &targets.floating, now);
+
         let is_first = self.trackers.is_none();
         let mut trackers = self.trackers.take().unwrap_or_default();
         trackers.retain(|path, _| targets.paths.contains_key(path));

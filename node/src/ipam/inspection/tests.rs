@@ -33,6 +33,7 @@ fn links() -> BTreeMap<u32, Link> {
             alias,
             mac: None,
             mtu: 1500,
+            has_hairpin_mode: false,
             master,
             flags: LinkFlags::Up,
         }

@@ -1,0 +1,82 @@
+//! Finds why clients cannot reach a floating IP that this Node hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use holdfast_api::v1;
+use netlink_packet_route::link::LinkFlags;
+
+use super::plan::Plan;
+use crate::netlink::ip::Family;
+
+impl Plan<'_> {
+    /// The faults that keep every client from a floating IP, by that IP.
+    pub fn check_floating_ips(
+        &self,
+        sysctl: &dyn Fn(&str) -> Option<u32>,
+    ) -> BTreeMap<String, String> {
+        let faults = self.orders.assignments.keys().filter_map(|address| {
+            let pod = self.orders.floating.get(address)?.pod_ip?;
+            let call = Family::from_address(pod)
+                .pick("bridge-nf-call-iptables", "bridge-nf-call-ip6tables");
+            let is_on_bridge = || {
+                self.network
+                    .route_to(pod)
+                    .and_then(|route| self.network.links.get(&route.link))
+                    .is_some_and(|link| link.kind == "bridge")
+            };
+
+            let why = if !self.floating.local.contains_key(address) {
+                format!("the agent finds no interface of the Pod with {pod}")
+            } else if is_on_bridge() && sysctl(&format!("bridge/{call}")) != Some(1) {
+                format!("replies on the Pod's bridge would bypass NAT: set net.bridge.{call}=1")
+            } else {
+                return None;
+            };
+            Some((address.to_string(), why))
+        });
+        faults.collect()
+    }
+
+    /// The faults that may be intended, or that stop only some clients. `filtered` has the floating
+    /// IPs whose new inbound connections the Node does not forward.
+    pub fn list_floating_warnings(&self, filtered: &BTreeSet<IpAddr>) -> Vec<v1::FloatingWarning> {
+        let mut warnings = Vec::new();
+        for address in self.floating.local.keys() {
+            let firewall = filtered
+                .contains(address)
+                .then(|| describe_firewall(*address));
+            for message in firewall.into_iter().chain(self.check_hairpin(*address)) {
+                let mut warning = v1::FloatingWarning::default();
+                warning.address = address.to_string();
+                warning.message = message;
+                warnings.push(warning);
+            }
+        }
+        warnings
+    }
+
+    fn check_hairpin(&self, address: IpAddr) -> Option<String> {
+        let guard = self.floating.guards.get(&address)?;
+        let port = self.network.links.get(&guard.port?)?;
+        let bridge = self.network.links.get(&guard.link)?;
+
+        // A promiscuous bridge also hands the frame to the Node, which routes it back.
+        let works = port.has_hairpin_mode || bridge.flags.contains(LinkFlags::Promisc);
+        (!works).then(|| {
+            format!(
+                "a Pod cannot reach its own floating IP, because its port of the bridge {} has no hairpin \
+                 mode: set hairpinMode to true in the CNI's configuration, and recreate the Pod",
+                bridge.name
+            )
+        })
+    }
+}
+
+fn describe_firewall(address: IpAddr) -> String {
+    let program = Family::from_address(address).pick("iptables", "ip6tables");
+    format!(
+        "a firewall or a NetworkPolicy drops the inbound connections to {address}: if it is the Node's \
+         firewall, run `{program} -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT`"
+    )
+}
