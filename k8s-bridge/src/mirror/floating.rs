@@ -10,7 +10,6 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Object, Pod};
-use holdfast_k8s_preflight::find_cilium_bypass;
 use holdfast_k8s_status::Realised;
 use holdfast_k8s_translate::{floating, pod_is_gone, split_pod_name};
 use holdfast_statemachine::floating::Float;
@@ -34,9 +33,9 @@ use crate::watch::{Objects, WorkQueues};
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Events expire after an hour.
 const REMINDER_INTERVAL: Duration = Duration::from_mins(30);
-const CNI_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
-const LEAK: &str = "the Pod's outbound traffic leaks, with the Node's IP as its source";
+const NO_GATEWAY: &str = "the Egress gateway is off, so the Pod's outbound traffic leaks, with the \
+    Node's IP as its source: set the chart's agent.egressGateway";
 const NO_NODE: &str = "the Pod is not scheduled";
 const NO_SANDBOX: &str = "the Pod has no IP yet";
 const TERMINATING: &str = "the Pod is being deleted, and has no floating IP";
@@ -55,8 +54,6 @@ pub struct FloatingWriter {
 struct Progress {
     /// When the problem of each Pod is due for an Event.
     events: BTreeMap<Key, Instant>,
-    bypass: Option<String>,
-    cni_checked_at: Option<Instant>,
 }
 
 impl FloatingWriter {
@@ -64,19 +61,7 @@ impl FloatingWriter {
     pub async fn run(self) {
         let mut progress = Progress::default();
         loop {
-            let keys = self.queues.floating.take_due().await;
-            if self.gateway.is_some()
-                && progress
-                    .cni_checked_at
-                    .is_none_or(|at| at.elapsed() > CNI_CHECK_INTERVAL)
-            {
-                progress.cni_checked_at = Some(Instant::now());
-                progress.bypass = find_cilium_bypass(&self.objects.client)
-                    .await
-                    .unwrap_or(progress.bypass);
-            }
-
-            for key in keys {
+            for key in self.queues.floating.take_due().await {
                 self.reconcile_pod(key, &mut progress).await;
                 yield_now().await;
             }
@@ -100,9 +85,7 @@ impl FloatingWriter {
         let state = if floating::is_requested(pod) || !addresses.is_empty() {
             let state = self
                 .check_grant(&key, live, pod, &addresses)
-                .and_then(|()| {
-                    self.check_hosting(&key, pod, &addresses, progress.bypass.as_deref())
-                });
+                .and_then(|()| self.check_hosting(&key, pod, &addresses));
             self.report_state(&key, live, &state, progress);
             state
         } else {
@@ -264,16 +247,10 @@ impl FloatingWriter {
         key: &Key,
         pod: &Pod,
         addresses: &[IpAddr],
-        bypass: Option<&str>,
     ) -> Result<(), String> {
         let Some(gateway) = &self.gateway else {
-            return Err(format!(
-                "the Egress gateway is off, so {LEAK}: set the chart's agent.egressGateway"
-            ));
+            return Err(NO_GATEWAY.to_owned());
         };
-        if let Some(modes) = bypass {
-            return Err(format!("Cilium bypasses netfilter with {modes}, so {LEAK}"));
-        }
         if pod.spec.node_name.is_none() {
             return Err(NO_NODE.to_owned());
         }
