@@ -1,6 +1,6 @@
 //! Whether the floating IPs of each Pod work, for the status of its Reservation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_translate::split_pod_name;
@@ -11,13 +11,21 @@ pub const UNSUPPORTED: &str = "holdfast.dev/floating-ip-pools changes no traffic
     standalone and cluster version 5. After an upgrade, `holdfast settings set --rules-hold 5` ends \
     the rollback window; set the hold back to 0 afterwards";
 
-/// For each Pod, why its floating IPs do not work.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FloatingState {
+    /// Why the Pod's floating IPs do not work.
+    pub hosting: Result<(), String>,
+    /// What keeps some clients from them. It may be intended, so it closes no readiness gate.
+    pub warnings: BTreeSet<String>,
+}
+
+/// The state of each Pod that has floating IPs or asks for them.
 #[derive(Debug, Default)]
-pub struct FloatingStates(Mutex<BTreeMap<Key, Result<(), String>>>);
+pub struct FloatingStates(Mutex<BTreeMap<Key, FloatingState>>);
 
 impl FloatingStates {
     /// Returns whether that is a change. `None` forgets the Pod.
-    pub fn set(&self, pod: &Key, state: Option<&Result<(), String>>) -> bool {
+    pub fn set(&self, pod: &Key, state: Option<&FloatingState>) -> bool {
         let mut all = self.0.lock();
         let before = match state {
             Some(state) => all.insert(pod.clone(), state.clone()),
@@ -31,7 +39,7 @@ impl FloatingStates {
     }
 
     /// The states of a StatefulSet's Pods, by name.
-    pub fn list_for_set(&self, set: &Key) -> Vec<(Name, Result<(), String>)> {
+    pub fn list_for_set(&self, set: &Key) -> Vec<(Name, FloatingState)> {
         // The colon follows the digits.
         let [first, end] = ['0', ':']
             .map(|bound| Key::pod(&set.namespace, &format!("{}-{bound}", set.name).into()));

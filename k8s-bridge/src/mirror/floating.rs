@@ -1,6 +1,6 @@
 //! Writes a Pod's floating IPs and its readiness gate, and reports why the IPs do not work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Object, Pod};
-use holdfast_k8s_status::Realised;
+use holdfast_k8s_status::{Realised, TrafficFault};
 use holdfast_k8s_translate::{floating, pod_is_gone, split_pod_name};
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::owner_kind::name_floating_owner;
-use holdfast_statemachine::{Family, Ledger, PoolId, PoolKind, pool_spec};
+use holdfast_statemachine::{Family, Ledger, Name, PoolId, PoolKind, pool_spec};
 use jiff::Timestamp;
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ use super::floating_patch::FloatingPod;
 use super::requests::{Failure, patch_workload};
 use crate::events::Event;
 use crate::events::feedback::Feedback;
-use crate::events::floating::UNSUPPORTED;
+use crate::events::floating::{FloatingState, UNSUPPORTED};
 use crate::gateway::GatewayStatus;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::{Objects, WorkQueues};
@@ -129,7 +129,11 @@ impl FloatingWriter {
                 .add_after(key.clone(), RECHECK_INTERVAL);
         }
 
-        if self.record_state(key, Some(state)) {
+        let shown = FloatingState {
+            hosting: state.clone(),
+            warnings: self.list_warnings(&owner),
+        };
+        if self.record_state(key, Some(&shown)) {
             progress.events.remove(key);
         }
 
@@ -158,8 +162,22 @@ impl FloatingWriter {
             .add_after(key.clone(), RECHECK_INTERVAL);
     }
 
+    /// A server that does not answer the Pod is no fault of its floating IP, so only filters count.
+    fn list_warnings(&self, owner: &Name) -> BTreeSet<String> {
+        let realised = self
+            .gateway
+            .as_ref()
+            .and_then(|gateway| gateway.realised(owner));
+        realised
+            .into_iter()
+            .flatten()
+            .flat_map(|(_, reported)| reported.faults)
+            .filter_map(|(kind, message)| (kind == TrafficFault::Filtered).then_some(message))
+            .collect()
+    }
+
     /// Returns whether it has changed.
-    fn record_state(&self, pod: &Key, state: Option<&Result<(), String>>) -> bool {
+    fn record_state(&self, pod: &Key, state: Option<&FloatingState>) -> bool {
         let has_changed = self.feedback.floating.set(pod, state);
         if let Some((set, _)) = split_pod_name(&pod.name).filter(|_| has_changed) {
             self.queues.queue_write(&Key {
@@ -242,12 +260,7 @@ impl FloatingWriter {
         waiting.first().map(ToString::to_string)
     }
 
-    fn check_hosting(
-        &self,
-        key: &Key,
-        pod: &Pod,
-        addresses: &[IpAddr],
-    ) -> Result<(), String> {
+    fn check_hosting(&self, key: &Key, pod: &Pod, addresses: &[IpAddr]) -> Result<(), String> {
         let Some(gateway) = &self.gateway else {
             return Err(NO_GATEWAY.to_owned());
         };

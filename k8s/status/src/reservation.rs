@@ -204,6 +204,19 @@ impl ReservationStatus {
         ));
     }
 
+    /// Adds to the message of the condition `Hosted` what keeps some clients from the floating IPs.
+    /// Its status stays as it is.
+    pub fn add_hosting_warnings(&mut self, warnings: &[String]) {
+        let mut conditions = self.conditions.iter_mut();
+        let Some(hosted) = conditions.find(|it| it.kind == ConditionType::Hosted) else {
+            return;
+        };
+
+        for warning in warnings.iter().take(NAMED_MAX) {
+            hosted.message = cut_message(format!("{}; {warning}", hosted.message));
+        }
+    }
+
     /// Adds to the condition `Hosted` which Pods have other floating IPs than the blocks show.
     pub fn name_previous_floating_ips(&mut self, ledger: &Ledger, id: &StatefulSetId) {
         let mut conditions = self.conditions.iter_mut();

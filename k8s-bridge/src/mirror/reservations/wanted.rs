@@ -17,6 +17,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::events::feedback::Feedback;
+use crate::events::floating::FloatingState;
 use crate::events::unlisted::ListingState;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::Objects;
@@ -160,7 +161,7 @@ pub fn build_desired_reservation(
     if has_unchecked_floating_pod(ledger, feedback, objects, &id) {
         return Err(ListingUnknown);
     }
-    status.put_hosted(&feedback.floating.list_for_set(key), times.now);
+    put_floating_states(&mut status, feedback.floating.list_for_set(key), times.now);
     ledger.read(|rows| status.name_previous_floating_ips(rows, &id.on_network(LABEL)));
     let mut status = serde_json::to_value(status)
         .expect("a status holds only numbers, texts and lists, which are JSON");
@@ -245,4 +246,25 @@ fn choose_owner(rows: &Rows, row: &ReservationRow) -> Owner {
         Some(_) => Owner::StatefulSet(row.uid.clone()),
         None => Owner::Unchanged,
     }
+}
+
+fn put_floating_states(
+    status: &mut ReservationStatus,
+    pods: Vec<(Name, FloatingState)>,
+    now: Millis,
+) {
+    let mut hosting = Vec::new();
+    let mut warnings = Vec::new();
+    for (pod, state) in pods {
+        warnings.extend(
+            state
+                .warnings
+                .iter()
+                .map(|warning| format!("{pod}: {warning}")),
+        );
+        hosting.push((pod, state.hosting));
+    }
+
+    status.put_hosted(&hosting, now);
+    status.add_hosting_warnings(&warnings);
 }
