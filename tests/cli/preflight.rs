@@ -410,6 +410,34 @@ fn a_cni_that_bypasses_netfilter_fails_the_gateway() {
 }
 
 #[test]
+fn the_remedy_also_turns_off_what_cilium_refuses_under_legacy_routing() {
+    let data = json!({
+        "kube-proxy-replacement": "true",
+        "enable-bpf-masquerade": "true",
+        "datapath-mode": "netkit",
+        "enable-bbr": "true",
+    });
+    let config =
+        json!([{"metadata": {"namespace": "cilium", "name": "cilium-config"}, "data": data}]);
+
+    Cluster::new().with("configmaps", config).expect(
+        "--egress-gateway",
+        1,
+        &["bpf.hostLegacyRouting=true and bpf.datapathMode=veth and bandwidthManager.bbr=false"],
+    );
+}
+
+#[test]
+fn a_felix_configuration_that_felix_does_not_read_is_no_bypass() {
+    let felix = json!([{"metadata": {"name": "draft"}, "spec": {"bpfEnabled": true}}]);
+    Cluster::new().with("felixconfigurations", felix).expect(
+        "--egress-gateway",
+        0,
+        &["no eBPF mode"],
+    );
+}
+
+#[test]
 fn cilium_mode_needs_ciliums_gateway() {
     let cilium = |gateway: &str| {
         let data = json!({"kube-proxy-replacement": "true", "enable-bpf-masquerade": "true", gateway: "true"});

@@ -13,6 +13,8 @@ use kube::{Client, ResourceExt};
 use super::cilium;
 use super::cni_objects::{list_calico_objects, list_daemon_sets, read_env_var};
 
+const LEGACY_ROUTING: &str = "bpf.hostLegacyRouting=true";
+
 /// A mode of a CNI that bypasses netfilter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -43,6 +45,15 @@ impl CniSettings {
             list_calico_objects(client, "FelixConfiguration"),
         );
 
+        // The role of 0.5.0 may get this one ConfigMap, but list none.
+        if cilium
+            .as_ref()
+            .is_err_and(|error| error.status_code() == Some(403))
+            && let Ok(config) = cilium::get_trusted_config(client).await
+        {
+            self.cilium_configs = Vec::from_iter(config);
+        }
+
         let cilium = cilium.map(|all| self.cilium_configs = all);
         let calico = calico.map(|all| self.calico_nodes = all);
         let felix = felix.map(|all| self.felix_configs = all);
@@ -53,20 +64,36 @@ impl CniSettings {
     /// trusted Namespaces count.
     pub fn find_bypass(&self, is_trusted: impl Fn(&str) -> bool) -> Option<Bypass> {
         let counts = |namespace: Option<String>| is_trusted(&namespace.unwrap_or_default());
-        let calico_node = self.calico_nodes.iter().find(|set| counts(set.namespace()));
-
-        self.cilium_configs
-            .iter()
+        let configs = self.cilium_configs.iter();
+        let cilium = configs
             .filter(|config| counts(config.namespace()))
-            .find_map(check_cilium)
-            .or_else(|| check_calico(calico_node, &self.felix_configs))
+            .find_map(check_cilium);
+
+        // One DaemonSet that turns eBPF off must not hide another that has it on.
+        let nodes = self.calico_nodes.iter();
+        let mut nodes: Vec<_> = nodes
+            .filter(|set| counts(set.namespace()))
+            .map(Some)
+            .collect();
+        if nodes.is_empty() {
+            nodes.push(None);
+        }
+        cilium.or_else(|| {
+            nodes
+                .into_iter()
+                .find_map(|node| check_calico(node, &self.felix_configs))
+        })
     }
 }
 
 fn check_cilium(config: &ConfigMap) -> Option<Bypass> {
-    let (modes, values): (Vec<_>, Vec<_>) = list_cilium_modes(config.data.as_ref()?).unzip();
-    let namespace = config.namespace().unwrap_or_default();
+    let settings = config.data.as_ref()?;
+    let (modes, mut values): (Vec<_>, Vec<_>) = list_cilium_modes(settings).unzip();
+    if values.contains(&LEGACY_ROUTING) {
+        values.extend(list_values_for_legacy_routing(settings));
+    }
 
+    let namespace = config.namespace().unwrap_or_default();
     (!modes.is_empty()).then(|| Bypass {
         cni: cilium::NAME,
         mode: format!(
@@ -80,16 +107,40 @@ fn check_cilium(config: &ConfigMap) -> Option<Bypass> {
     })
 }
 
+/// The values that turn off the features with which Cilium refuses to start under legacy routing.
+fn list_values_for_legacy_routing(
+    config: &BTreeMap<String, String>,
+) -> impl Iterator<Item = &'static str> {
+    let flag = |key: &str| cilium::read_flag(config, key, false);
+    let has_netkit = config
+        .get("datapath-mode")
+        .is_some_and(|mode| mode.starts_with("netkit"));
+
+    [
+        (has_netkit, "bpf.datapathMode=veth"),
+        (flag("enable-ipv4-big-tcp"), "enableIPv4BIGTCP=false"),
+        (flag("enable-ipv6-big-tcp"), "enableIPv6BIGTCP=false"),
+        (
+            flag("enable-bbr") && !flag("enable-bbr-hostns-only"),
+            "bandwidthManager.bbr=false",
+        ),
+    ]
+    .into_iter()
+    .filter_map(|(is_on, value)| is_on.then_some(value))
+}
+
 fn check_calico(node: Option<&DaemonSet>, configs: &[DynamicObject]) -> Option<Bypass> {
     const VARIABLE: &str = "FELIX_BPFENABLED";
 
-    // The environment variable overrides the objects.
+    // Felix reads only these objects, and its environment variable overrides them.
+    let is_read = |name: &str| name == "default" || name.starts_with("node.");
     let setting = match node.and_then(|set| read_env_var(set, VARIABLE)) {
         Some(value) => ["true", "1", "yes", "y", "t"]
             .contains(&value.to_lowercase().as_str())
             .then(|| VARIABLE.to_owned()),
         None => configs
             .iter()
+            .filter(|config| is_read(&config.name_any()))
             .find(|config| config.data["spec"]["bpfEnabled"] == true)
             .map(|config| format!("FelixConfiguration {}", config.name_any())),
     }?;
@@ -120,7 +171,7 @@ fn list_cilium_modes(
     config: &BTreeMap<String, String>,
 ) -> impl Iterator<Item = (&'static str, &'static str)> {
     let flag = |key: &str, default: bool| cilium::read_flag(config, key, default);
-    let masquerades = flag("enable-ipv4-masquerade", true)
+    let masquerades = (flag("enable-ipv4", true) && flag("enable-ipv4-masquerade", true))
         || (flag("enable-ipv6", false) && flag("enable-ipv6-masquerade", true));
     let bpf_masquerade = masquerades && flag("enable-bpf-masquerade", false);
 
@@ -132,11 +183,7 @@ fn list_cilium_modes(
     let no_conntrack = flag("install-no-conntrack-iptables-rules", false);
 
     [
-        (
-            host_routing,
-            "eBPF host routing",
-            "bpf.hostLegacyRouting=true",
-        ),
+        (host_routing, "eBPF host routing", LEGACY_ROUTING),
         (
             no_conntrack,
             "NOTRACK rules",
@@ -151,12 +198,23 @@ fn list_cilium_modes(
 fn cilium_routes_with_ebpf_only_if_nothing_needs_netfilter() {
     let kpr = "kube-proxy-replacement=true";
     let masquerade = "enable-bpf-masquerade=true";
-    let cases: [(&[&str], &str); 7] = [
+    let cases: [(&[&str], &str); 10] = [
         (&[], ""),
         (&[kpr], ""),
         (&[kpr, masquerade], "eBPF host routing"),
         (&[kpr, masquerade, "enable-host-legacy-routing=true"], ""),
+        (&[kpr, "enable-bpf-masquerade=True"], "eBPF host routing"),
+        (&[kpr, masquerade, "enable-host-legacy-routing=1"], ""),
         (&[kpr, "enable-ipv4-masquerade=false"], "eBPF host routing"),
+        (
+            &[
+                kpr,
+                "enable-ipv4=false",
+                "enable-ipv6=true",
+                "enable-ipv6-masquerade=false",
+            ],
+            "eBPF host routing",
+        ),
         (
             &[kpr, "enable-ipv4-masquerade=false", "enable-ipv6=true"],
             "",

@@ -35,10 +35,13 @@ pub fn list_pool_cidrs(config: &ConfigMap) -> impl Iterator<Item = &str> {
         .flat_map(|list| list.split_whitespace())
 }
 
+/// Cilium reads its flags with Go's `ParseBool`. Before 1.16, `kube-proxy-replacement` could be
+/// `strict`.
 pub fn read_flag(config: &BTreeMap<String, String>, key: &str, default: bool) -> bool {
+    const TRUE: [&str; 7] = ["true", "True", "TRUE", "t", "T", "1", "strict"];
     config
         .get(key)
-        .map_or(default, |value| value == "true" || value == "strict")
+        .map_or(default, |value| TRUE.contains(&value.trim()))
 }
 
 /// The values of Cilium's chart that its egress gateway needs, and that are not in effect.
