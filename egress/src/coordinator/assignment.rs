@@ -315,12 +315,10 @@ impl Coordinator {
         (!faults.is_empty()).then(|| faults.get(&address.to_string()).cloned())?
     }
 
-    /// The traffic of Cilium's own policies needs no netfilter, nor does an agent that only hosts
-    /// their IPs.
-    fn find_bypass(&self, item: &Item, node: &Name) -> Option<String> {
-        let bypass = self.cni_bypass.as_ref()?;
-        let only_hosts_ips = self.sessions.agents.get(node)?.ignores_floating_ips;
-        (!only_hosts_ips && !item.egress.starts_with(EGRESS_PREFIX)).then(|| bypass.clone())
+    /// The traffic of Cilium's own policies needs no netfilter.
+    fn find_bypass(&self, item: &Item) -> Option<String> {
+        let is_of_policy = item.egress.starts_with(EGRESS_PREFIX);
+        self.cni_bypass.clone().filter(|_| !is_of_policy)
     }
 
     /// Finds the reason why a hosted egress IP passes no traffic.
@@ -344,8 +342,10 @@ impl Coordinator {
             .into_iter()
             .filter_map(|peer| faulty.get(&peer))
             .flatten();
-        self.find_bypass(item, node)
-            .or_else(|| self.health.find_pool_fault(node, item.pool.as_ref()?, now))
+        item.pool
+            .as_ref()
+            .and_then(|pool| self.health.find_pool_fault(node, pool, now))
+            .or_else(|| self.find_bypass(item))
             .or_else(|| self.find_mapping_fault(item.address, node))
             .or_else(|| self.routes.explain_old_agent_drop(&item.egress, None))
             .or_else(|| others.find_map(cut_off))

@@ -8,41 +8,66 @@ use kube::Client;
 use tokio::time::sleep;
 use tracing::warn;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(15);
-const RETRIES: u32 = 2;
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// No status is published before the first settings, so a kind that the API server cannot serve must
+/// not delay them for ever.
+const FIRST_READ_ERRORS_MAX: u32 = 15;
 
-/// Reads the settings at once, and then periodically.
-pub fn poll_cni_settings(client: Client) -> impl Stream<Item = CniSettings> + Send {
-    let start = (client, CniSettings::default(), Duration::ZERO, false);
-    stream::unfold(
-        start,
-        |(client, mut settings, pause, had_failed)| async move {
-            sleep(pause).await;
+struct Poller {
+    client: Client,
+    settings: CniSettings,
+    /// Before the next read.
+    pause: Duration,
+    has_failed: bool,
+    /// The errors that the first read may still retry.
+    retries_left: u32,
+}
 
-            // A new leader has no earlier settings, so one failed request would hide a bypass.
-            let mut read = settings.refresh(&client).await;
-            for _ in 0..RETRIES {
-                if read
-                    .as_ref()
-                    .is_err_and(|error| !matches!(error.status_code(), Some(403 | 404)))
-                {
-                    sleep(RETRY_PAUSE).await;
-                    read = settings.refresh(&client).await;
-                }
-            }
-
+impl Poller {
+    async fn read_settings(&mut self) -> CniSettings {
+        loop {
+            sleep(self.pause).await;
+            let read = self.settings.refresh(&self.client).await;
             if let Err(error) = &read
-                && !had_failed
+                && !self.has_failed
             {
                 warn!(%error, "failed to read whether the CNI bypasses the gateway; keeping the last known settings");
             }
-            Some((
-                settings.clone(),
-                (client, settings, POLL_INTERVAL, read.is_err()),
-            ))
-        },
-    )
+            self.has_failed = read.is_err();
+
+            // A new leader has no earlier settings, so a failed request would hide a bypass.
+            let status = read.err().map(|error| error.status_code());
+            let is_transient = !matches!(status, None | Some(Some(403 | 404)));
+            self.pause = if is_transient {
+                RETRY_INTERVAL
+            } else {
+                POLL_INTERVAL
+            };
+            if !is_transient || self.retries_left == 0 {
+                self.retries_left = 0;
+                return self.settings.clone();
+            }
+
+            // While the API server is unreachable, no status can be written anyway.
+            self.retries_left -= u32::from(status.flatten().is_some());
+        }
+    }
+}
+
+/// Reads the settings at once, and then periodically.
+pub fn poll_cni_settings(client: Client) -> impl Stream<Item = CniSettings> + Send {
+    let poller = Poller {
+        client,
+        settings: CniSettings::default(),
+        pause: Duration::ZERO,
+        has_failed: false,
+        retries_left: FIRST_READ_ERRORS_MAX,
+    };
+    stream::unfold(poller, |mut poller| async move {
+        let settings = poller.read_settings().await;
+        Some((settings, poller))
+    })
 }
 
 /// Decides whether the gateway sees the Pods' traffic. `None` if that depends on Pods that are not
