@@ -4,8 +4,10 @@ mod bench;
 mod build;
 mod chart;
 mod ci;
+mod cnis;
 mod dist;
 mod fuzz;
+mod go;
 mod image;
 mod links;
 mod lint;
@@ -50,6 +52,13 @@ enum Task {
     Egress(TestArgs),
     /// Test tier: floating IPs beside kube-proxy and kube-router's policy engine
     Addons(TestArgs),
+    /// Test tier: Egresses and floating IPs beside a real CNI, on real kubelets
+    Cni {
+        /// The CNI
+        name: tiers::Cni,
+        #[command(flatten)]
+        test: TestArgs,
+    },
     /// Test tier: VLANs, bonds and missing modules, on Debian's kernel in QEMU
     Kernel(TestArgs),
     /// Test tier: real kubelets, containerd and CNI plugins
@@ -155,6 +164,7 @@ fn run() -> Result<()> {
         Task::Kubelet(it) => tiers::KUBELET.run(sh, &it.args),
         Task::Upgrade(it) => tiers::UPGRADE.run(sh, &it.args),
         Task::Addons(it) => tiers::ADDONS.run(sh, &it.args),
+        Task::Cni { name, test } => name.tier().run(sh, &test.args),
         Task::Registry(it) => tiers::REGISTRY.run(sh, &it.args),
         Task::Simulation { seeds, test } => {
             sh.set_var("HOLDFAST_SCHEDULES", seeds.to_string());

@@ -20,12 +20,16 @@ pub enum Prerequisite {
     Faketime,
     /// The kernel module `br_netfilter`, which a network namespace does not load by itself.
     BridgeNetfilter,
+    /// A kernel that runs eBPF programs, and a mounted cgroup v2 for them.
+    Ebpf,
 }
 
-use Prerequisite::{BridgeNetfilter, Faketime, Program, Root};
+use Prerequisite::{BridgeNetfilter, Ebpf, Faketime, Program, Root};
 
 pub const BIRD: Prerequisite = Program("/usr/sbin/bird", "bird2");
 pub const BUILDAH: Prerequisite = Program("buildah", "buildah");
+pub const CLANG: Prerequisite = Program("clang-19", "clang-19");
+pub const CONNTRACK: Prerequisite = Program("conntrack", "conntrack");
 pub const FRR: Prerequisite = Program("/usr/lib/frr/bgpd", "frr");
 pub const IP: Prerequisite = Program("ip", "iproute2");
 pub const IPSET: Prerequisite = Program("ipset", "ipset");
@@ -38,9 +42,11 @@ pub const QEMU: Prerequisite = Program("qemu-system-x86_64", "qemu-system-x86");
 pub const READELF: Prerequisite = Program("readelf", "binutils");
 pub const RUNC: Prerequisite = Program("runc", "runc");
 pub const XZ: Prerequisite = Program("xz", "xz-utils");
-pub const INSTALLABLE: [Prerequisite; 16] = [
+pub const INSTALLABLE: [Prerequisite; 18] = [
     BIRD,
     BUILDAH,
+    CLANG,
+    CONNTRACK,
     FRR,
     IP,
     IPSET,
@@ -70,16 +76,44 @@ impl Prerequisite {
             Program(name, _) => which(name).is_some(),
             Faketime => find_libfaketime().is_some(),
             BridgeNetfilter => Path::new("/proc/sys/net/bridge").exists(),
+            Ebpf => {
+                lists_file_system("/proc/filesystems", "bpf")
+                    && lists_file_system("/proc/mounts", "cgroup2")
+            }
         }
     }
 
     fn package(self) -> Option<&'static str> {
         match self {
-            Root | BridgeNetfilter => None,
+            Root | BridgeNetfilter | Ebpf => None,
             Program(_, package) => Some(package),
             Faketime => Some("libfaketime"),
         }
     }
+
+    fn describe_remedy(self) -> String {
+        let remedy = match self {
+            Root => "root: this task mounts file systems or creates namespaces, so run it as root",
+            BridgeNetfilter => {
+                "br_netfilter: load this kernel module (`cargo xtask packages` does so with modprobe)"
+            }
+            Ebpf => {
+                "eBPF: Cilium needs a kernel with CONFIG_BPF_SYSCALL and CONFIG_CGROUP_BPF, and cgroup v2 \
+                 mounted at or below /sys/fs/cgroup"
+            }
+            Program(..) | Faketime => {
+                "install this package (`cargo xtask packages` does so with apt-get)"
+            }
+        };
+        match self.package() {
+            Some(package) => format!("{package}: {remedy}"),
+            None => remedy.to_owned(),
+        }
+    }
+}
+
+fn lists_file_system(file: &str, kind: &str) -> bool {
+    std::fs::read_to_string(file).is_ok_and(|list| list.split_whitespace().any(|it| it == kind))
 }
 
 /// The path of a program in `PATH`.
@@ -106,19 +140,10 @@ pub fn find_libfaketime() -> Option<PathBuf> {
 
 /// Fails with a remedy for each prerequisite that is missing.
 pub fn check(prerequisites: &[Prerequisite]) -> Result<()> {
-    let remedy = |missing: &Prerequisite| {
-        match missing.package() {
-        Some(package) => format!("\n  {package}: install this package (`cargo xtask packages` does so with apt-get)"),
-        None if matches!(missing, BridgeNetfilter) => {
-            "\n  br_netfilter: load this kernel module (`cargo xtask packages` does so with modprobe)".to_owned()
-        }
-        None => "\n  root: this task mounts file systems or creates namespaces, so run it as root".to_owned(),
-    }
-    };
     let remedies: String = prerequisites
         .iter()
         .filter(|it| !it.is_met())
-        .map(remedy)
+        .map(|missing| format!("\n  {}", missing.describe_remedy()))
         .collect();
     if !remedies.is_empty() {
         bail!("prerequisites are missing:{remedies}");

@@ -1,11 +1,13 @@
 //! The test tiers beyond `cargo test --workspace`, and what each needs.
 
 use anyhow::{Result, ensure};
+use clap::ValueEnum;
 use xshell::{Cmd, Shell, cmd};
 
-use crate::prerequisites::Prerequisite::{self, BridgeNetfilter, Faketime, Root};
+use crate::prerequisites::Prerequisite::{self, BridgeNetfilter, Ebpf, Faketime, Root};
 use crate::prerequisites::{
-    self, BIRD, BUILDAH, FRR, IP, IPSET, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU, READELF, RUNC, XZ,
+    self, BIRD, BUILDAH, CLANG, CONNTRACK, FRR, IP, IPSET, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU,
+    READELF, RUNC, XZ,
 };
 use crate::tools::{self, Tool};
 use crate::{build, dist, image};
@@ -94,6 +96,96 @@ pub const ADDONS: Tier = Tier {
     tools: &[Tool::Kubernetes, Tool::Etcd, Tool::KubeRouter],
     build: |_| Ok(()),
 };
+
+/// Each has a tier of its own, so that a run builds only the CNI that it tests.
+#[derive(Clone, Copy, ValueEnum)]
+pub enum Cni {
+    Flannel,
+    Calico,
+    Cilium,
+}
+
+impl Cni {
+    pub fn tier(self) -> &'static Tier {
+        match self {
+            Cni::Flannel => &FLANNEL,
+            Cni::Calico => &CALICO,
+            Cni::Cilium => &CILIUM,
+        }
+    }
+}
+
+const FLANNEL: Tier = Tier {
+    name: "cni flannel",
+    selection: "--test cni",
+    sources: &["tests/e2e/tests/cni", "tests/e2e/cluster/cni"],
+    prerequisites: CLUSTER_PREREQUISITES,
+    tools: &[
+        Tool::Kubernetes,
+        Tool::Etcd,
+        Tool::Containerd,
+        Tool::DebianPlugins,
+        Tool::Flannel,
+    ],
+    build: |sh| prepare_cni(sh, "flannel"),
+};
+
+const CALICO: Tier = Tier {
+    name: "cni calico",
+    prerequisites: &[
+        Root,
+        BridgeNetfilter,
+        IP,
+        IPTABLES,
+        JQ,
+        NFT,
+        PKILL,
+        READELF,
+        RUNC,
+        CONNTRACK,
+        IPSET,
+    ],
+    tools: &[
+        Tool::Kubernetes,
+        Tool::Etcd,
+        Tool::Containerd,
+        Tool::DebianPlugins,
+        Tool::Calico,
+    ],
+    build: |sh| prepare_cni(sh, "calico"),
+    ..FLANNEL
+};
+
+const CILIUM: Tier = Tier {
+    name: "cni cilium",
+    prerequisites: &[
+        Root,
+        BridgeNetfilter,
+        IP,
+        IPTABLES,
+        JQ,
+        NFT,
+        PKILL,
+        READELF,
+        RUNC,
+        CLANG,
+        Ebpf,
+    ],
+    tools: &[
+        Tool::Kubernetes,
+        Tool::Etcd,
+        Tool::Containerd,
+        Tool::DebianPlugins,
+        Tool::Cilium,
+    ],
+    build: |sh| prepare_cni(sh, "cilium"),
+    ..FLANNEL
+};
+
+fn prepare_cni(sh: &Shell, name: &str) -> Result<()> {
+    sh.set_var("HOLDFAST_CNI", name);
+    image::build_test_image(sh)
+}
 
 pub const KERNEL: Tier = Tier {
     name: "kernel",
@@ -233,7 +325,7 @@ pub const FLEET: Tier = Tier {
 };
 
 /// All tiers, in the order of the full run.
-pub const ALL: [&Tier; 10] = [
+pub const ALL: [&Tier; 13] = [
     &SIMULATION,
     &FLEET,
     &FAULTS,
@@ -241,6 +333,9 @@ pub const ALL: [&Tier; 10] = [
     &EGRESS,
     &ADDONS,
     &KUBELET,
+    &FLANNEL,
+    &CALICO,
+    &CILIUM,
     &UPGRADE,
     &KERNEL,
     &REGISTRY,

@@ -9,7 +9,7 @@ use clap::ValueEnum;
 use xshell::{Shell, cmd};
 
 use crate::prerequisites::which;
-use crate::releases;
+use crate::{cnis, go, releases};
 
 const KUBE_ROUTER: &str = "github.com/cloudnativelabs/kube-router/v2@v2.1.0";
 const WHEREABOUTS: &str = "github.com/k8snetworkplumbingwg/whereabouts@v0.9.2";
@@ -42,6 +42,12 @@ pub enum Tool {
     Whereabouts,
     /// The policy engine of the tier `addons`, built with Go
     KubeRouter,
+    /// flannel for the tier `cni`, built with Go
+    Flannel,
+    /// Calico for the tier `cni`, built with Go
+    Calico,
+    /// Cilium for the tier `cni`, built with Go
+    Cilium,
     /// cargo-fuzz, built with Cargo
     CargoFuzz,
     /// The last release of Holdfast, built from this repository's history
@@ -71,6 +77,9 @@ impl Tool {
             Tool::Linters => "cargo-deny=0.19.0 shellcheck=0.11.0 actionlint=1.7.12 lychee=0.23.0",
             Tool::KubeRouter => KUBE_ROUTER,
             Tool::Whereabouts => WHEREABOUTS,
+            Tool::Flannel => cnis::FLANNEL,
+            Tool::Calico => cnis::CALICO,
+            Tool::Cilium => cnis::CILIUM,
             Tool::CargoFuzz => "cargo-fuzz@0.13.2",
             Tool::LastRelease => releases::LAST,
             Tool::OlderReleases => releases::OLDER,
@@ -119,7 +128,7 @@ impl Tool {
                 work,
                 out,
             ),
-            Tool::Etcd => go_build(
+            Tool::Etcd => go::build(
                 sh,
                 Path::new("xtask/go"),
                 &["go.etcd.io/etcd/server/v3"],
@@ -137,7 +146,7 @@ impl Tool {
                     .chain(&plugins)
                     .map(String::as_str)
                     .collect();
-                go_build(sh, Path::new("xtask/go"), &packages, out)
+                go::build(sh, Path::new("xtask/go"), &packages, out)
             }
             // conda-forge's Prometheus has no promtool. Newer distributions have a package for it
             // alone.
@@ -152,13 +161,16 @@ impl Tool {
                 install_from_conda(sh, self.pin(), "helm", work, &out)?;
                 Ok(sh.copy_file(work.join("conda/ssl/cacert.pem"), out)?)
             }
-            Tool::KubeRouter => go_build(
+            Tool::KubeRouter => go::build(
                 sh,
-                &download_go_module(sh, KUBE_ROUTER)?,
+                &go::download_module(sh, KUBE_ROUTER)?,
                 &["./cmd/kube-router"],
                 out,
             ),
             Tool::Whereabouts => build_whereabouts(sh, &out.join("whereabouts")),
+            Tool::Flannel => cnis::build_flannel(sh, work, &out.join("flannel")),
+            Tool::Calico => cnis::build_calico(sh, work, &out.join("calico")),
+            Tool::Cilium => cnis::build_cilium(sh, &out.join("cilium")),
             Tool::CargoFuzz => {
                 cmd!(sh, "cargo install --locked --debug --root {work}")
                     .arg(self.pin())
@@ -246,40 +258,6 @@ fn install_from_conda(
         .try_for_each(|it| fs::rename(prefix.join("bin").join(it), out.join(it)))?)
 }
 
-fn require_go() -> Result<()> {
-    ensure!(
-        which("go").is_some(),
-        "go is missing: install Go 1.26 (https://go.dev/dl)"
-    );
-    Ok(())
-}
-
-/// Returns the directory of its source.
-fn download_go_module(sh: &Shell, module: &str) -> Result<PathBuf> {
-    require_go()?;
-    cmd!(sh, "go mod download {module}").run()?;
-    Ok(Path::new(&cmd!(sh, "go env GOMODCACHE").read()?).join(module))
-}
-
-fn go_build(sh: &Shell, module: &Path, packages: &[&str], out: &Path) -> Result<()> {
-    require_go()?;
-    let _module = sh.push_dir(module);
-    // Debug information and the compiler's frequent garbage collection would only cost time.
-    let environment = [
-        ("CGO_ENABLED", "0"),
-        (
-            "GOFLAGS",
-            "-buildvcs=false -trimpath -gcflags=all=-dwarf=false",
-        ),
-        ("GOGC", "400"),
-    ];
-    let build = cmd!(
-        sh,
-        "go build -ldflags '-s -w' -tags no_btrfs,no_devmapper,no_zfs -o {out} {packages...}"
-    );
-    Ok(build.envs(environment).run()?)
-}
-
 /// Takes a program from `PATH` or its absolute path, or else from the first of these packages that
 /// exists. The package is not installed, because that would start a server.
 fn install_from_debian(
@@ -315,7 +293,7 @@ fn install_from_debian(
 /// Makes a directory with the plugin and its CRDs. `go install` refuses this module, which replaces
 /// a dependency.
 fn build_whereabouts(sh: &Shell, out: &Path) -> Result<()> {
-    let module = download_go_module(sh, WHEREABOUTS)?;
+    let module = go::download_module(sh, WHEREABOUTS)?;
     sh.remove_path(out)?;
     let crds = sh.create_dir(out.join("crds"))?;
     for file in sh.read_dir(module.join("doc/crds"))? {
@@ -326,5 +304,5 @@ fn build_whereabouts(sh: &Shell, out: &Path) -> Result<()> {
             sh.copy_file(file, &crds)?;
         }
     }
-    go_build(sh, &module, &["./cmd"], &out.join("whereabouts"))
+    go::build(sh, &module, &["./cmd"], &out.join("whereabouts"))
 }

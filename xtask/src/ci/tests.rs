@@ -91,7 +91,9 @@ fn the_main_run_has_a_system_test_for_each_invariant() {
 #[test]
 fn a_file_affects_the_tiers_that_use_it() {
     let sh = open_checkout().unwrap();
-    let system = "fleet faults apiserver egress addons kubelet upgrade kernel registry";
+    let cnis = "cni flannel cni calico cni cilium";
+    let system =
+        &format!("fleet faults apiserver egress addons kubelet {cnis} upgrade kernel registry");
     let all = &format!("simulation {system}");
     for (file, expected) in [
         ("statemachine/src/rules.rs", all.as_str()),
@@ -103,6 +105,7 @@ fn a_file_affects_the_tiers_that_use_it() {
         ("tests/e2e/src/lan.rs", system),
         ("tests/e2e/tests/egress/main.rs", "egress"),
         ("tests/e2e/tests/upgrade_chart.rs", "upgrade"),
+        ("tests/e2e/cluster/cni/cilium", cnis),
         ("tests/e2e/vm/boot", "kernel"),
         ("statemachine/tests/ledger/properties.rs", "simulation"),
         ("benches/fleet/main.rs", "fleet"),

@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use holdfast_test_support::{Ran, run};
 use serde_json::json;
 
+use super::workloads::node;
 use crate::control_plane::{CERTIFICATE, ControlPlane, Setup, kubeconfig_of};
 use crate::server::Server;
 use crate::tools::{built, tool, tools};
@@ -134,6 +135,30 @@ impl Cluster {
         self
     }
 
+    /// Starts ordinary dual-stack Nodes that run a script of `tests/e2e/cluster/cni`. They are not
+    /// Ready before that CNI is.
+    #[must_use]
+    pub fn with_real_cni(mut self, name: &str) -> Cluster {
+        for (file, text) in [("ordinary", ""), ("real-cni", name)] {
+            std::fs::write(self.directory.join(file), text).expect("writes");
+        }
+
+        // The controller manager would allocate these.
+        let nodes = NODES.map(|number| {
+            let cidrs = [
+                format!("10.244.{number}.0/24"),
+                format!("fd44:0:0:{number}::/64"),
+            ];
+            let mut node = node(&format!("node{number}"));
+            node["spec"] = json!({"podCIDR": cidrs[0], "podCIDRs": cidrs});
+            node
+        });
+        self.apply(&nodes);
+
+        self.start_nodes();
+        self
+    }
+
     /// The Nodes that have power.
     pub fn powered(&self) -> Vec<usize> {
         (1..=NODE_MAX)
@@ -231,6 +256,13 @@ impl Cluster {
             "-ec",
             &format!("PATH=/run/programs:$PATH; {script}"),
         ]))
+    }
+
+    /// The network namespace of a Node that has power.
+    #[track_caller]
+    pub fn node_namespace(&self, number: usize) -> PathBuf {
+        let process = self.nodes[number - 1].as_ref().expect("it has power").id();
+        format!("/proc/{process}/ns/net").into()
     }
 
     /// The network namespaces of the Pods on all Nodes.

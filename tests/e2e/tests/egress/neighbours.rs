@@ -41,15 +41,7 @@ const DELETE_ADDRESSES: &str =
     "ip address delete 10.88.200.1/32 dev eth0; ip address delete fd88::e:1/128 dev eth0";
 
 /// node2 is the Egress Node.
-const NEIGHBOURS: [(&str, Habit); 14] = [
-    (
-        "Calico",
-        Habit::Marks {
-            mark: 0x0001_0000,
-            sysctls: &[("ipv4/conf/all/rp_filter", 1)],
-            rule: None,
-        },
-    ),
+const NEIGHBOURS: [(&str, Habit); 13] = [
     (
         "Calico with WireGuard",
         Habit::Marks {

@@ -135,28 +135,3 @@ fn start_bird(reader: &Reader) -> Process {
             .current_dir(directory),
     )
 }
-
-/// Only Cilium's CRD and ConfigMap are installed, so nothing forwards the Pod's traffic.
-pub fn the_page_on_cilium(reader: &Reader) {
-    let cluster = &reader.cluster;
-    let settings = [
-        "enable-egress-gateway",
-        "enable-bpf-masquerade",
-        "kube-proxy-replacement",
-    ];
-    let settings = settings
-        .map(|key| format!("--from-literal={key}=true"))
-        .join(" ");
-    cluster.kube(&format!(
-        "-n kube-system create configmap cilium-config {settings}"
-    ));
-    cluster.install_foreign_crd("lan/cilium-policy.yaml");
-    // A reader has Cilium before Holdfast, so the leader finds the CRD when its term begins.
-    reader.run_on_router("holdfast leader transfer --kubernetes");
-
-    let mut terminal = reader.open_terminal();
-    terminal.follow(&Page::read("docs/cilium.md"));
-
-    cluster.kube("-n kube-system delete configmap cilium-config");
-    terminal.finish();
-}

@@ -27,7 +27,6 @@ pub const CASES: &[Case<Reader>] = &[
     case!(async readme::three_commands_lead_from_its_install_to_its_egress_ip),
     case!(egress::the_pages_on_the_gateway),
     case!(egress::the_page_on_bgp),
-    case!(egress::the_page_on_cilium),
     case!(the_pages_on_multus_networks),
     case!(the_pages_on_the_default_network),
 ];

@@ -1,0 +1,285 @@
+//! A cluster with a real CNI, and nothing of Holdfast.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use holdfast_e2e::cluster::nodes::Cluster;
+use holdfast_e2e::cluster::replicas::chart;
+use holdfast_e2e::lab::host::{Dual, Host, ip};
+use holdfast_e2e::lab::objects::condition;
+use holdfast_e2e::lab::wait::until_within;
+use holdfast_e2e::lan::Fixture;
+use holdfast_e2e::tools::tool;
+use holdfast_test_support::{Ran, run};
+use serde_json::Value;
+use tempfile::TempDir;
+
+/// Cilium compiles its programs when it starts, and three Nodes share this machine.
+pub const START_TIMEOUT: Duration = Duration::from_mins(8);
+
+const NO_KUBE_PROXY: &str = "kubeProxyReplacement=true";
+const BPF_MASQUERADE: &str = "bpf.masquerade=true";
+pub const LEGACY_ROUTING: &str = "bpf.hostLegacyRouting=true";
+const NATIVE_ROUTING: &str = "routingMode=native,autoDirectNodeRoutes=true,\
+    ipv4NativeRoutingCIDR=10.244.0.0/16,ipv6NativeRoutingCIDR=fd44::/48";
+/// Only Cilium's agents run, so its Pod ranges come from the Nodes and not from its operator.
+const AGENTS_ONLY: &str = "ipam.mode=kubernetes,ipv6.enabled=true,hubble.enabled=false,\
+    healthChecking=false,endpointHealthChecking.enabled=false";
+
+pub const HOST_ROUTING: &str = "cilium_host_routing";
+pub const OWN_GATEWAY: &str = "cilium_own_gateway";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Cni {
+    Flannel,
+    Calico,
+    /// With these values of its chart.
+    Cilium(&'static [&'static str]),
+}
+
+impl Cni {
+    pub fn name(self) -> &'static str {
+        match self {
+            Cni::Flannel => "flannel",
+            Cni::Calico => "calico",
+            Cni::Cilium(_) => "cilium",
+        }
+    }
+}
+
+/// The name of each suite, and its CNI.
+pub const SUITES: [(&str, Cni); 8] = [
+    ("flannel", Cni::Flannel),
+    ("calico", Cni::Calico),
+    ("cilium_defaults", Cni::Cilium(&[])),
+    ("cilium_without_kube_proxy", Cni::Cilium(&[NO_KUBE_PROXY])),
+    (
+        "cilium_ebpf_masquerading",
+        Cni::Cilium(&[NO_KUBE_PROXY, BPF_MASQUERADE, LEGACY_ROUTING]),
+    ),
+    (
+        "cilium_native_routing",
+        Cni::Cilium(&[
+            NO_KUBE_PROXY,
+            BPF_MASQUERADE,
+            LEGACY_ROUTING,
+            NATIVE_ROUTING,
+        ]),
+    ),
+    // Its case turns legacy routing off.
+    (
+        HOST_ROUTING,
+        Cni::Cilium(&[NO_KUBE_PROXY, BPF_MASQUERADE, LEGACY_ROUTING]),
+    ),
+    (
+        OWN_GATEWAY,
+        Cni::Cilium(&[NO_KUBE_PROXY, BPF_MASQUERADE, "egressGateway.enabled=true"]),
+    ),
+];
+
+/// A Pod that runs. The test opens sockets in its network namespace.
+#[derive(Clone, Debug)]
+pub struct Pod {
+    pub name: String,
+    pub node: u8,
+    pub host: Host,
+    pub addresses: Dual,
+}
+
+pub struct Network {
+    pub cluster: Cluster,
+    pub cni: Cni,
+    pub checkout: TempDir,
+}
+
+impl Fixture for Network {
+    fn start(directory: PathBuf) -> Network {
+        let suite = SUITES.iter().find(|(name, _)| directory.ends_with(name));
+        let (_, cni) = *suite.expect("the LAN is of a suite");
+        Host::Router.shell("../cluster/cni/outside");
+
+        let mut network = Network {
+            cluster: Cluster::without_nodes(directory),
+            cni,
+            checkout: chart(),
+        };
+        match cni {
+            Cni::Flannel => {}
+            Cni::Calico => network.install_calico(),
+            Cni::Cilium(values) => network.install_cilium(values),
+        }
+
+        network.cluster = network.cluster.with_real_cni(cni.name());
+        network.await_nodes();
+        network
+    }
+}
+
+impl Network {
+    /// Runs a script as the administrator, in a checkout.
+    pub fn try_shell(&self, script: &str) -> Ran {
+        let script = format!("unset ${{!HOLDFAST_@}}; {script}");
+        self.cluster.shell(self.checkout.path(), &script)
+    }
+
+    /// The same for a script that must succeed. Returns what it printed.
+    #[track_caller]
+    pub fn shell(&self, script: &str) -> String {
+        self.try_shell(script).expect(0).out
+    }
+
+    /// An object by `KIND/NAME`, or null.
+    #[track_caller]
+    pub fn get(&self, object: &str) -> Value {
+        let printed = self
+            .cluster
+            .kube(&format!("get {object} --ignore-not-found --output=json"));
+        serde_json::from_str(&printed).unwrap_or_default()
+    }
+
+    /// Applies Calico's own manifest. Its DaemonSet only holds the settings, and runs no Pod.
+    fn install_calico(&self) {
+        let manifest = tool("calico/calico-vxlan.yaml");
+        self.shell(&format!(
+            r#"kubectl create --dry-run=client --output=json -f {} |
+                jq 'select(.kind != "Deployment") |
+                    if .kind == "DaemonSet" then .spec.template.spec.nodeSelector = {{"no": "node"}} else . end' |
+                kubectl create -f -
+            kubectl wait --for=condition=Established crds --all
+            kubectl -n kube-system set env daemonset/calico-node --containers=calico-node \
+                CALICO_IPV4POOL_CIDR=10.244.0.0/16 CALICO_IPV4POOL_VXLAN=Always \
+                CALICO_IPV6POOL_CIDR=fd44::/48 CALICO_IPV6POOL_NAT_OUTGOING=true IP6=autodetect FELIX_IPV6SUPPORT=true \
+                IP_AUTODETECTION_METHOD=kubernetes-internal-ip IP6_AUTODETECTION_METHOD=kubernetes-internal-ip"#,
+            manifest.display()
+        ));
+    }
+
+    fn install_cilium(&self, values: &[&str]) {
+        if values.contains(&NO_KUBE_PROXY) {
+            std::fs::write(self.cluster.directory.join("no-kube-proxy"), "").expect("writes");
+        }
+
+        // Its operator would install these.
+        let crds = tool("cilium/crds");
+        self.shell(&format!(
+            "kubectl apply --server-side --recursive -f {}",
+            crds.display()
+        ));
+        self.configure_cilium(values);
+    }
+
+    /// Writes the ConfigMap of Cilium's chart. Its agents read that when they start.
+    pub fn configure_cilium(&self, values: &[&str]) {
+        let values = [&[AGENTS_ONLY], values].concat().join(",");
+        self.shell(&format!(
+            "helm template cilium {} -n kube-system -s templates/cilium-configmap.yaml --set {values} |
+                kubectl apply -f -",
+            tool("cilium/chart").display()
+        ));
+    }
+
+    /// Waits until the Nodes with power are Ready, and makes them hosts that a test can enter.
+    pub fn await_nodes(&self) {
+        for node in self.cluster.powered() {
+            link_host(&format!("node{node}"), &self.cluster.node_namespace(node));
+        }
+
+        let list_taints = || {
+            self.cluster
+                .kube("get nodes --output=jsonpath={..taints[*].key}")
+        };
+        self.cluster.kube(&format!(
+            "wait --for=condition=Ready --timeout={}s nodes --all",
+            START_TIMEOUT.as_secs()
+        ));
+        until_within(
+            START_TIMEOUT,
+            "no Node has a taint",
+            list_taints,
+            String::is_empty,
+        );
+    }
+
+    /// Installs the controller with these further values of the chart.
+    pub fn install_holdfast(&self, values: &str) {
+        self.shell(&format!(
+            "helm install holdfast deploy/chart -n holdfast --create-namespace --wait --timeout=8m \
+                --set storage.local.enabled=true{values}"
+        ));
+    }
+
+    /// Waits until a Pod is Ready. The names of one Node's Pods must differ in their first letter.
+    #[track_caller]
+    pub fn await_pod(&self, name: &str) -> Pod {
+        let what = format!("the Pod {name} is Ready");
+        until_within(
+            START_TIMEOUT,
+            &what,
+            || self.find_pod(name),
+            Option::is_some,
+        )
+        .expect("it is found")
+    }
+
+    fn find_pod(&self, name: &str) -> Option<Pod> {
+        let pod = self.get(&format!("pod/{name}"));
+        let is_ready = condition(&pod, "Ready")["status"] == "True";
+        if !is_ready || !pod["metadata"]["deletionTimestamp"].is_null() {
+            return None;
+        }
+
+        let read_ip = |family: usize| Some(ip(pod["status"]["podIPs"][family]["ip"].as_str()?));
+        let addresses = [read_ip(0)?, read_ip(1)?];
+        let node = pod["spec"]["nodeName"].as_str()?.strip_prefix("node")?;
+        let node = node.parse().ok()?;
+
+        // After a reboot, the status may still be that of the previous sandbox.
+        let namespaces = self.cluster.pod_namespaces();
+        let namespace = namespaces.iter().find(|it| has_addresses(it, addresses))?;
+        let host = Host::Pod(node, name.chars().next()?);
+        link_host(&host.to_string(), namespace);
+
+        Some(Pod {
+            name: name.to_owned(),
+            node,
+            host,
+            addresses,
+        })
+    }
+
+    /// Saves each Node's rules and connections beside its logs.
+    pub fn save_state(&self, case: &str) {
+        let file = case.replace("::", "-");
+        for node in self.cluster.powered() {
+            let script = format!(
+                "{{ ip address; ip rule; ip route show table all; nft list ruleset; cat /proc/net/nf_conntrack; }} \
+                    > /run/cluster/node{node}/{file}.network 2>&1
+                cp -r /var/log/pods /run/cluster/node{node}/"
+            );
+            self.cluster.on(node, &script);
+        }
+
+        let overview = self.try_shell(
+            "set +e; kubectl get pods,egresses,reservations --all-namespaces -o wide
+            timeout 20 holdfast node list --kubernetes",
+        );
+        println!("{}{}", overview.out, overview.err);
+    }
+}
+
+fn has_addresses(namespace: &Path, addresses: Dual) -> bool {
+    let mut list = Command::new("nsenter");
+    list.arg(format!("--net={}", namespace.display()));
+    let listed = run(list.args(["ip", "-brief", "address"])).out;
+    addresses
+        .iter()
+        .all(|it| listed.contains(&format!(" {it}/")))
+}
+
+/// A symbolic link lets the namespace end with its Pod or Node, which a mount would not.
+fn link_host(name: &str, namespace: &Path) {
+    let link = Path::new("/run/netns").join(name);
+    drop(std::fs::remove_file(&link));
+    std::os::unix::fs::symlink(namespace, link).expect("a link");
+}
