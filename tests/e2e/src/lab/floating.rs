@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::Lab;
 use super::flows::Flows;
 use super::host::Host::{self, Node, Outside, Pod};
-use super::host::{Dual, V4, V6, of_pools};
+use super::host::{Dual, V4, V6, ip, of_pools};
 use super::objects::{POOLS, condition, denies};
 use super::route::{PORT, Route, expect_sources};
 use super::wait::{until, until_within};
@@ -16,6 +16,8 @@ use crate::harness::{self, Kind};
 pub const FLOATING: Dual = of_pools(50);
 /// One is behind a bridge, and the other on a link of its own.
 pub const HOMES: [Host; 2] = [Pod(1, 'b'), Pod(2, 'b')];
+/// Floating pools whose gateway is the neighbour. The Nodes' own router has no way there.
+pub const APART: [&str; 2] = ["apart-four", "apart-six"];
 
 pub fn open_pools(lab: &Lab, value: &str) {
     for pool in POOLS {
@@ -55,6 +57,31 @@ pub fn schedule_pod(lab: &Lab, home: Host, mut metadata: Value) {
     let spec = json!({"nodeName": Node(node).to_string(), "containers": [{"name": "only", "image": "none"}]});
     lab.objects
         .create(Kind::Pod, &json!({"metadata": metadata, "spec": spec}));
+}
+
+/// Starts a Pod without an owner that asks for these floating IPs.
+pub fn start_pod(lab: &Lab, name: &str, home: Host, pools: [&str; 2], addresses: Dual) {
+    let annotations = json!({
+        "holdfast.dev/floating-ip-pools": pools.join(","),
+        "ipam.antrea.io/pod-ips": addresses.map(|it| it.to_string()).join(","),
+    });
+    schedule_pod(lab, home, json!({"name": name, "annotations": annotations}));
+    lab.objects.report_addresses(name, &home.addresses());
+}
+
+/// Creates [`APART`], and returns two addresses of each.
+pub fn create_pools_apart(lab: &Lab) -> [Dual; 2] {
+    let first = ["172.30.0.10", "fd30::10"];
+    let last = ["172.30.0.11", "fd30::11"];
+    for (family, gateway, length) in [(V4, "172.30.0.1", 24), (V6, "fd30::1", 64)] {
+        let subnet = json!({"gateway": gateway, "prefixLength": length});
+        let opt_in = json!({"metadata": {"annotations": {"holdfast.dev/floating": "true"}}});
+        lab.objects
+            .create_pool(APART[family], first[family], last[family], Some(subnet));
+        lab.objects
+            .patch(Kind::ExternalIpPool, APART[family], &opt_in);
+    }
+    [first.map(ip), last.map(ip)]
 }
 
 pub fn schedule_ordinal(lab: &Lab, home: Host) {

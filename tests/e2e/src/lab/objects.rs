@@ -131,6 +131,7 @@ impl Objects {
             }
         }
         self.confine(&POOLS, None);
+        self.set_peer_source(&POOLS, None);
         self.set_capacities(None);
         for node in NODES {
             self.patch(
@@ -140,6 +141,32 @@ impl Objects {
             );
             self.set_zone(Host::Node(node), None);
         }
+    }
+
+    pub fn set_peer_source(&self, pools: &[&str], value: Option<&str>) {
+        let patch = json!({"metadata": {"annotations": {"holdfast.dev/peer-source": value}}});
+        for pool in pools {
+            self.patch(Kind::ExternalIpPool, pool, &patch);
+        }
+    }
+
+    /// Serves a cluster-wide kind of Calico's, without its schema.
+    pub fn define_calico_kind(&self, kind: &str, plural: &str) {
+        let name = format!("{plural}.crd.projectcalico.org");
+        let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+        let spec = json!({
+            "group": "crd.projectcalico.org",
+            "scope": "Cluster",
+            "names": {"kind": kind, "plural": plural},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+        });
+        self.create(
+            Kind::Definition,
+            &json!({"metadata": {"name": name}, "spec": spec}),
+        );
+
+        let read = || condition(&self.get(Kind::Definition, &name), "Established");
+        until("the CRD is served", read, |it| it["status"] == "True");
     }
 
     pub fn set_zone(&self, node: Host, zone: Option<&str>) {

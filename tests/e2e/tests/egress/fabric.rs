@@ -271,29 +271,7 @@ pub fn calicos_pools_are_exempt_unless_they_are_disabled_and_empty(lab: &mut Lab
             .contains("172.20.0.7")
     );
 
-    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
-    let spec = json!({
-        "group": "crd.projectcalico.org",
-        "scope": "Cluster",
-        "names": {"kind": "IPPool", "plural": "ippools"},
-        "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
-    });
-    lab.objects.create(
-        Kind::Definition,
-        &json!({"metadata": {"name": "ippools.crd.projectcalico.org"}, "spec": spec}),
-    );
-    until(
-        "the CRD is served",
-        || {
-            condition(
-                &lab.objects
-                    .get(Kind::Definition, "ippools.crd.projectcalico.org"),
-                "Established",
-            )
-        },
-        |it| it["status"] == "True",
-    );
-
+    lab.objects.define_calico_kind("IPPool", "ippools");
     let file = tempfile::NamedTempFile::new().expect("a file");
     for (name, cidr, disabled) in [
         ("outside", "203.0.113.0/24", true),

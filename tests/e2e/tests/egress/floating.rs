@@ -6,9 +6,9 @@ use std::time::{Duration, Instant, SystemTime};
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::floating::{
-    FLOATING, HOMES, await_long_lease, create_set, expect_inbound, expect_long_lease,
-    expect_reason, expect_working, list_inbound, open_pools, read_hosted, schedule_ordinal,
-    schedule_pod, start_ordinal,
+    APART, FLOATING, HOMES, await_long_lease, create_pools_apart, create_set, expect_inbound,
+    expect_long_lease, expect_reason, expect_working, list_inbound, open_pools, read_hosted,
+    schedule_ordinal, schedule_pod, start_ordinal, start_pod,
 };
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::Host::{self, Neighbour, Node, Outside, Pod};
@@ -16,7 +16,7 @@ use holdfast_e2e::lab::host::{Dual, MAIN, V4, V6, ip, mac};
 use holdfast_e2e::lab::objects::{POOLS, condition, denies};
 use holdfast_e2e::lab::route::{PORT, Route, expect_sources};
 use holdfast_e2e::lab::verdict::verdict;
-use holdfast_e2e::lab::wait::until;
+use holdfast_e2e::lab::wait::{PATIENCE, until};
 use holdfast_e2e::lab::{Lab, racks};
 use serde_json::json;
 
@@ -85,37 +85,54 @@ pub fn it_follows_its_pod_by_bgp(lab: &mut Lab) {
 /// The Nodes' own router has no way to these partners.
 pub fn both_directions_use_the_gateway_of_its_pool(lab: &mut Lab) {
     let home = HOMES[1];
-    let sites = [
-        ("apart-four", "172.30.0.10", "172.30.0.1", 24, "192.0.2.1"),
-        ("apart-six", "fd30::10", "fd30::1", 64, "2001:db8:1::1"),
-    ];
-    for (pool, address, gateway, length, _) in sites {
-        let subnet = json!({"gateway": gateway, "prefixLength": length});
-        let opt_in = json!({"metadata": {"annotations": {"holdfast.dev/floating": "true"}}});
-        lab.objects
-            .create_pool(pool, address, address, Some(subnet));
-        lab.objects.patch(Kind::ExternalIpPool, pool, &opt_in);
-    }
-
-    let annotations = json!({"holdfast.dev/floating-ip-pools": "apart-four,apart-six"});
+    let [addresses, _] = create_pools_apart(lab);
     lab.objects.delete(Kind::Pod, &home.to_string());
-    schedule_pod(
-        lab,
-        home,
-        json!({"name": "lone", "annotations": annotations}),
-    );
-    lab.objects.report_addresses("lone", &home.addresses());
+    start_pod(lab, "lone", home, APART, addresses);
 
-    for (family, (_, address, _, _, partner)) in sites.into_iter().enumerate() {
-        Route::to(home, Neighbour, ip(partner)).expect_source(ip(address));
-        lab.change(
-            Neighbour,
-            &format!("ip route add {address} dev eth0 src {partner}"),
-            &format!("ip route delete {address}"),
-        );
-        Route::new(Neighbour, home, family)
-            .dialling(ip(address), PORT)
-            .expect_source(ip(partner));
+    // As under VXLAN, so that the Node must answer a large datagram with an ICMP error.
+    lab.change(
+        Node(2),
+        "ip link set pod2b mtu 1450",
+        "ip link set pod2b mtu 1500",
+    );
+    for (family, partner) in [(V4, ip("192.0.2.1")), (V6, ip("2001:db8:1::1"))] {
+        let address = addresses[family];
+        let outbound = Route::to(home, Neighbour, partner);
+        let inbound = Route::new(Neighbour, home, family).dialling(address, PORT);
+
+        for (route, source) in [(outbound, address), (inbound, partner)] {
+            // The partner forgets the path's MTU with this route.
+            lab.change(
+                Neighbour,
+                &format!("ip route add {address} dev eth0 src {partner}"),
+                &format!("ip route delete {address}"),
+            );
+            route.expect_source(source);
+
+            let [client, server] = route.udp_sockets(PORT).expect("two sockets");
+            let send_large = || {
+                if route.client == home {
+                    client.send_to(b"x", route.dials).expect("sends");
+                    let (_, pod) = server.recv_from(&mut [0]).expect("it arrives");
+                    drop(server.send_to(&[0; 1_440], pod));
+                } else {
+                    drop(client.send_to(&[0; 1_440], route.dials));
+                }
+                Neighbour.shell(&format!("ip route get {address}"))
+            };
+            server
+                .set_read_timeout(Some(PATIENCE))
+                .expect("Linux has it");
+            assert!(
+                !Neighbour
+                    .shell(&format!("ip route get {address}"))
+                    .contains("mtu")
+            );
+            until("the partner learns the MTU", send_large, |route| {
+                route.contains("mtu 1450")
+            });
+            lab.undo_last_change();
+        }
     }
 }
 

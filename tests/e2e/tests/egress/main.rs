@@ -6,6 +6,7 @@
 
 mod addresses;
 mod bgp;
+mod bypass;
 mod chaos;
 mod cilium;
 mod connections;
@@ -14,6 +15,8 @@ mod explain;
 mod fabric;
 mod fencing;
 mod floating;
+mod floating_faults;
+mod floating_peers;
 mod health;
 mod hosts;
 mod idle;
@@ -186,6 +189,16 @@ const FLOATING: &[Case<Lab>] = &[
     case!(long_lease::the_options_shorten_it),
     case!(long_lease::without_an_agent_the_next_pod_gets_nothing),
     case!(long_lease::routes_outlast_a_crash),
+    case!(floating_peers::they_keep_their_ips_and_ports_through_every_move),
+    case!(floating_peers::only_the_pods_of_two_such_pools_change_their_source),
+    case!(floating_peers::no_restart_and_no_misspelling_interrupts_them),
+    case!(floating_peers::etcd_with_peer_tls_gets_its_quorum),
+    case!(floating_faults::a_service_never_leads_from_the_ip_to_its_node),
+    case!(floating_faults::a_firewall_that_drops_inbound_connections_is_named),
+    case!(floating_faults::a_bridge_without_hairpin_mode_is_named),
+    case!(bypass::it_is_never_green_and_moves_nothing),
+    case!(bypass::a_tenant_cannot_fake_one),
+    case!(bypass::untracked_packets_are_dropped_and_counted_on_every_node),
     case!(floating::a_pod_that_cannot_have_it_is_told_and_sends_nothing),
     case!(floating::the_older_pod_of_an_identity_has_it_and_only_then_overrides_an_egress),
     case!(floating::it_opens_no_port_of_a_node_nor_of_the_next_pod),
