@@ -19,9 +19,11 @@ pub const LONG_RESTART_LEASE: Duration = Duration::from_mins(5);
 
 /// The source ports are split into at most 2^11 blocks.
 pub const PORT_DEPTH_MAX: u32 = 11;
-/// The upper half of the ports, which belongs to no Pod. An Egress Node uses one half of this
-/// block.
+/// The upper half of the ports, which belongs to no Pod. TCP uses all of it. For UDP, an Egress Node
+/// uses one half of it.
 pub const SHARED_BLOCK: u32 = 3;
+
+const TCP: u32 = 6;
 
 /// The most connections that one message hands over.
 pub const HAND_OVER_MAX: u32 = 150_000;
@@ -39,7 +41,7 @@ pub const HAND_OVER_LIFETIME: Duration = Duration::from_secs(15);
 /// Whether a connection is of UDP, or of TCP and has not been closed from both ends
 /// (`enum tcp_conntrack`).
 pub fn is_live(connection: &v1::TrackedConnection) -> bool {
-    connection.protocol != 6 || (1..=5).contains(&connection.tcp_state)
+    connection.protocol != TCP || (1..=5).contains(&connection.tcp_state)
 }
 
 /// Whether a port belongs to a block.
@@ -48,7 +50,7 @@ pub fn is_in_block(port: u16, block: u32) -> bool {
 }
 
 /// Shortens the hand-overs until all fit into `limit`: closed connections go first, and then those
-/// of the busiest IPs. One that loses a live connection on a shared port is marked as incomplete.
+/// of the busiest IPs. One that loses a UDP flow on a shared port is marked as incomplete.
 /// Returns how many each has lost.
 ///
 /// Each hand-over must have its live connections first.
@@ -68,7 +70,7 @@ pub fn limit_hand_overs(hand_overs: &mut [v1::HandOver], limit: usize) -> Vec<us
     let kept_closed = share_room(&closed, &mut room);
 
     let is_needed = |it: &v1::TrackedConnection| {
-        is_live(it)
+        it.protocol != TCP
             && it
                 .source_port
                 .try_into()
@@ -183,13 +185,13 @@ fn the_blocks_of_one_depth_divide_the_ports() {
 #[test]
 fn a_busy_ip_does_not_crowd_out_the_connections_of_another() {
     let connection = |tcp_state| v1::TrackedConnection {
-        protocol: 6,
+        protocol: if tcp_state == 0 { 17 } else { TCP },
         source_port: 40_000,
         tcp_state,
         ..Default::default()
     };
     let of_size = |(live, closed)| v1::HandOver {
-        connections: [vec![connection(3); live], vec![connection(7); closed]].concat(),
+        connections: [vec![connection(0); live], vec![connection(7); closed]].concat(),
         shared_block: Some(6),
         ..Default::default()
     };
@@ -202,6 +204,12 @@ fn a_busy_ip_does_not_crowd_out_the_connections_of_another() {
         hand_overs.map(|it| (it.connections.len(), it.shared_block())),
         [(80, 0), (10, 6), (60, 6)]
     );
+
+    // Lost TCP connections do not cost the UDP flows their ports.
+    let mut mixed = [of_size((1, 0))];
+    mixed[0].connections.push(connection(3));
+    assert_eq!(limit_hand_overs(&mut mixed, 1), [1]);
+    assert_eq!(mixed[0].shared_block(), 6);
 }
 
 #[test]

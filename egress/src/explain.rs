@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
 
-use holdfast_api::gateway::SourcePorts;
+use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
 use holdfast_api::v1;
 use holdfast_bridge::gateway::Cluster;
 use holdfast_k8s_objects::steering::Balance;
@@ -259,7 +259,8 @@ impl Explainer<'_> {
                         .get(*node)
                         .is_some_and(Agent::supports_shared_ports)
                 });
-                let shared_block = if shares_ports { route.shared_block } else { 0 };
+                let has_shared_ports = shares_ports && route.shared_block != 0;
+                let shared_block = if has_shared_ports { SHARED_BLOCK } else { 0 };
                 [path.source_ports, path.shared_ports] =
                     [route.port_block, shared_block].map(|block| {
                         let ports = SourcePorts::of(block)

@@ -13,11 +13,20 @@ use holdfast_statemachine::Name;
 /// one.
 const LARGEST_BLOCKS: std::ops::Range<u32> = 8..12;
 
-/// The half of the shared ports that an IP's Node uses.
+/// The half of the shared ports that an IP's Node uses for UDP.
 ///
 /// Only that Node knows which Pod has which shared port. Its successor is sent the other half, so
 /// that late replies to those ports reach no other Pod. It keeps the first half only if it has
-/// imported all connections, and reports that.
+/// imported all flows, and reports that.
+///
+/// The manual promises this only for one failover under one leader, for these reasons:
+///
+/// - There are two halves, so a second failover returns to the first.
+/// - A Node that fails before its report arrives may have used its half or not. The leader assumes
+///   that it has not, which protects the older flows.
+/// - The half is not in the ledger, which a restore would rewind. A new leader learns it from the
+///   host's report, or else from the agents' routes, which may be stale or missing.
+/// - An agent of 0.3.0 or earlier does not report its half.
 pub struct SharedPorts {
     /// The half that the last host has used.
     block: u32,

@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
+use holdfast_api::gateway::SHARED_BLOCK;
 use ipnet::IpNet;
 use tracing::{info, warn};
 
+use super::continuity::is_flow_in_block;
 use super::cooling_ports::{Budget, build_placeholder, is_placeholder};
 use super::floating::FloatingPlan;
 use super::plan::{FLOATING, Path, Plan, Pod, Verdict};
@@ -467,14 +468,13 @@ fn is_reply_tracked_as_new(plan: &Plan, egress_ips: &Networks, connection: &Conn
         && !plan.floating.targets.contains_key(&server)
 }
 
-/// Whether the previous Egress Node chose the connection's port. The port that it has here may have
+/// Whether the previous Egress Node chose the port of a UDP flow. The port that it has here may have
 /// been another Pod's.
 fn has_shared_port(plan: &Plan, connection: &Connection) -> bool {
     plan.pods
         .get(&connection.client.ip())
         .is_some_and(|pod| pod.paths.value_at(connection.server.ip()).ports.shared != 0)
-        && SourcePorts::of(SHARED_BLOCK)
-            .is_some_and(|shared| shared.range_with(connection.source.port()).is_some())
+        && is_flow_in_block(connection, SHARED_BLOCK)
 }
 
 fn connection_key(connection: &Connection) -> (u8, SocketAddr, SocketAddr) {

@@ -1,10 +1,11 @@
 //! Carries the connections of one egress IP through a move, and decides which shared ports are safe
 //! afterwards.
 //!
-//! A Node that lacks a connection would give its port to another Pod, which would then get its
+//! A Node that lacks a UDP flow would give its port to another Pod, which would then get its
 //! replies. So a Node uses the shared ports of its predecessor only after it has imported all their
-//! connections. Otherwise it imports none of them, because those ports must be free by the time
-//! that a later Node uses them. No clock and no I/O.
+//! flows. Otherwise it imports none of them, because those ports must be free by the time that a
+//! later Node uses them. TCP needs no such care, so each of its connections is imported. No clock
+//! and no I/O.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -13,11 +14,16 @@ use std::time::{Duration, Instant};
 use holdfast_api::gateway::{SHARED_BLOCK, is_in_block, is_live};
 use holdfast_api::v1;
 
-use crate::netlink::conntrack::Connection;
+use crate::netlink::conntrack::{Connection, TCP};
 
 /// How long a release counts. A repeated assignment is already on its way by then, while a restore
 /// or a reinstall can reuse the epoch later, after other Nodes have had the IP.
 const RELEASE_LIFETIME: Duration = Duration::from_secs(5);
+
+/// Whether a connection is a UDP flow with a port of this block.
+pub fn is_flow_in_block(connection: &Connection, block: u32) -> bool {
+    connection.protocol != TCP && is_in_block(connection.source.port(), block)
+}
 
 /// The connections that another Node has handed over.
 pub struct Received {
@@ -123,19 +129,20 @@ impl Continuity {
 
     /// Whether to import a connection of a Pod whose route has this shared block.
     pub fn may_import(&self, connection: &Connection, routed_block: u32) -> bool {
-        let port = connection.source.port();
         let block = [self.offered_block, self.kept_block]
             .into_iter()
             .find(|block| *block != 0)
             .unwrap_or(routed_block);
 
-        routed_block == 0 || !is_in_block(port, SHARED_BLOCK) || is_in_block(port, block)
+        routed_block == 0
+            || !is_flow_in_block(connection, SHARED_BLOCK)
+            || is_flow_in_block(connection, block)
     }
 
     /// `rejected` are the connections that the kernel has no room for. A port of a Pod's own block
     /// stays that Pod's.
     ///
-    /// Returns the shared block that the Node must give up, with the connections that it has
+    /// Returns the shared block that the Node must give up, with the UDP flows that it has
     /// imported on it.
     pub fn finish_import(&mut self, rejected: &[Connection]) -> Option<u32> {
         let offered =
@@ -143,7 +150,7 @@ impl Continuity {
         let block = offered.unwrap_or(self.kept_block);
         let is_complete = !rejected
             .iter()
-            .any(|connection| is_in_block(connection.source.port(), block));
+            .any(|connection| is_flow_in_block(connection, block));
 
         self.pending = Vec::new();
         self.kept_block = if is_complete { block } else { 0 };
@@ -175,7 +182,7 @@ impl Continuity {
     }
 
     /// The hand-over of a released IP. A long one is cut at its end, so the connections that matter
-    /// most come first.
+    /// most come first: UDP flows on shared ports survive only together.
     pub fn into_hand_over(self, address: IpAddr, exported: &[Connection]) -> v1::HandOver {
         let mut connections: Vec<_> = exported
             .iter()
@@ -188,7 +195,10 @@ impl Continuity {
                 .try_into()
                 .is_ok_and(|port| is_in_block(port, SHARED_BLOCK))
         };
-        connections.sort_by_cached_key(|tracked| (!is_live(tracked), !is_shared(tracked)));
+        connections.sort_by_cached_key(|tracked| {
+            let is_tcp = tracked.protocol == u32::from(TCP);
+            (!is_live(tracked), !is_shared(tracked), is_tcp)
+        });
 
         v1::HandOver {
             address: address.to_string(),
@@ -225,12 +235,16 @@ fn to_tracked_connection(connection: &Connection) -> v1::TrackedConnection {
 }
 
 #[test]
-fn shared_ports_are_kept_only_if_none_of_their_connections_is_lost() {
+fn shared_ports_are_kept_only_if_none_of_their_udp_flows_is_lost() {
     let address = IpAddr::from([192, 0, 2, 1]);
     let connection = |port: u16, tcp_state| {
         let end = SocketAddr::new(address, port);
         Connection {
-            protocol: crate::netlink::conntrack::TCP,
+            protocol: if tcp_state == 0 {
+                crate::netlink::conntrack::UDP
+            } else {
+                TCP
+            },
             client: end,
             original_destination: end,
             source: end,
@@ -239,29 +253,33 @@ fn shared_ports_are_kept_only_if_none_of_their_connections_is_lost() {
             tcp_state,
         }
     };
-    let [closed, own, shared] = [
+    let [closed, own, stream, shared] = [
         connection(2_000, 7),
         connection(2_001, 3),
-        connection(40_000, 3),
+        connection(40_001, 3),
+        connection(40_000, 0),
     ];
 
     let mut holder = Continuity::default();
     holder.choose_block(6);
     holder.suspend(vec![shared]);
-    let message = holder.into_hand_over(address, &[closed, own]);
+    let message = holder.into_hand_over(address, &[closed, own, stream]);
 
     for (is_hosted, rejected, kept) in [
         (false, &[][..], 6),
-        (false, &[own], 6),
+        (false, &[own, stream], 6),
         (false, &[shared], 0),
         (true, &[], 0),
     ] {
         let mut next = Continuity::default();
         next.receive(Received::parse(address, 1, &message), is_hosted);
-        assert_eq!(next.pending_import(), Some(&[shared, own, closed][..]));
         assert_eq!(
-            [own, shared].map(|connection| next.may_import(&connection, 7)),
-            [true, !is_hosted]
+            next.pending_import(),
+            Some(&[shared, stream, own, closed][..])
+        );
+        assert_eq!(
+            [own, stream, shared].map(|connection| next.may_import(&connection, 7)),
+            [true, true, !is_hosted]
         );
         assert!(
             next.may_import(&shared, 0),

@@ -140,7 +140,7 @@ impl Forwarder {
                 hand_over::import_connections(netfilter, plan, &claim.continuity)
             })?;
             if let Some(block) = claim.continuity.finish_import(&import.rejected) {
-                hand_over::remove_connections(netfilter, *address, block)?;
+                hand_over::remove_flows(netfilter, *address, block)?;
             }
 
             let lost = import.skipped + import.rejected.len();

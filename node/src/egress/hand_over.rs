@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::IpAddr;
 
-use holdfast_api::gateway::is_in_block;
 use tracing::warn;
 
-use super::continuity::Continuity;
+use super::continuity::{Continuity, is_flow_in_block};
 use super::cooling_ports::is_placeholder;
 use super::plan::{Plan, Verdict};
 use crate::netlink::conntrack::{Connection, Entry};
@@ -40,8 +39,8 @@ pub fn export_connections(
 /// The outcome of an import.
 #[derive(Default)]
 pub struct Import {
-    /// The connections of Pods that the leader has not sent, and those on shared ports that this
-    /// Node will not use.
+    /// The connections of Pods that the leader has not sent, and the UDP flows on shared ports that
+    /// this Node will not use.
     pub skipped: usize,
     pub rejected: Vec<Connection>,
 }
@@ -120,10 +119,10 @@ pub fn import_connections(
     Ok(import)
 }
 
-/// Removes the connections of an IP on a block of ports.
-pub fn remove_connections(netlink: &Netlink, address: IpAddr, block: u32) -> io::Result<()> {
+/// Removes the UDP flows of an IP on a block of ports.
+pub fn remove_flows(netlink: &Netlink, address: IpAddr, block: u32) -> io::Result<()> {
     let is_affected = |connection: &Connection| {
-        connection.source.ip() == address && is_in_block(connection.source.port(), block)
+        connection.source.ip() == address && is_flow_in_block(connection, block)
     };
     Entry::remove_all(netlink, &Entry::list(netlink, is_affected)?)
 }

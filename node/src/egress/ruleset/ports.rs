@@ -2,8 +2,12 @@
 //!
 //! A Pod's own Node maps its ports into the Pod's block, and the Egress Node preserves them. After
 //! a failover, the next Egress Node therefore gives each connection the same port, without any
-//! state from the last one. Connections beyond the block enter the tunnel with a port of
-//! [`SHARED_BLOCK`], which asks the Egress Node to choose one.
+//! state from the last one.
+//!
+//! Connections beyond the block get a port of [`SHARED_BLOCK`]. For TCP, the Egress Node keeps that
+//! too unless another Pod has it, so nearly all survive a failover in the same way. A segment that
+//! reaches the wrong Pod fails its sequence check. UDP has no such check, so the Egress Node maps
+//! it into one half of the shared ports, and its successor uses the other.
 //!
 //! NAT drops a connection for which it finds no port, and cannot try a second range. So a block
 //! must count as full before it is. A meter for each Pod and server admits half of the block at
@@ -53,58 +57,71 @@ impl Translation {
     }
 
     pub fn add_chain(self, table: &mut Table) {
-        let (Translation::Local(source, PortBlocks { shared, .. })
-        | Translation::Remote(source, shared)) = self;
-        let own = if let Translation::Local(_, blocks) = self {
-            blocks.own
-        } else {
-            0
+        let (source, own, incoming) = match self {
+            Translation::Local(source, blocks) => (source, blocks.own, ALL_PORTS),
+            Translation::Remote(source, _) => (source, 0, SHARED_BLOCK),
         };
         let any = Rule::ip(Family::from_address(source));
+
         let protocol = Field::Meta(MetaKey::L4Proto);
         let others = any
             .clone()
             .not_equals(protocol, [TCP])
             .not_equals(protocol, [UDP]);
         let mut rules = vec![others.snat(source, split_block(own)[1].as_ref())];
-        let mapped = split_block(if let Translation::Local(..) = self {
-            ALL_PORTS
-        } else {
-            SHARED_BLOCK
-        });
-        for (class, mapped) in mapped.iter().flatten().enumerate() {
-            let own = &split_block(own)[class];
-            let shared = &split_block(shared)[class];
-            let usual = match (own, shared) {
-                (Some(own), Some(_)) if own.len() > 1 => {
+
+        for (class, incoming) in split_block(incoming).iter().flatten().enumerate() {
+            let rule = any.clone().has_source_port(incoming);
+            let to_shared = |rule: Rule| self.translate_to_shared(rule, class);
+
+            match &split_block(own)[class] {
+                Some(own) if to_shared(rule.clone()).is_empty() => {
+                    rules.push(rule.snat(source, Some(own)))
+                }
+                Some(own) if own.len() > 1 => {
                     let meter = format!("opened-{}-v", own.len());
                     let size = u32::from(own.end() - own.start()) + 1;
                     table.add_map(&meter, SetKind::DynamicFlows, []);
-                    let rule = any.clone().has_source_port(mapped);
-                    rules.push(
+
+                    let overflow = format!("{}-{}", self.chain_name(), FULL[class]);
+                    table.add_chain(&overflow, None, to_shared(any.clone()));
+                    rules.extend([
                         rule.clone()
                             .in_set(Field::Flow, FULL[class])
-                            .snat(source, shared.as_ref()),
-                    );
-                    rules.push(
-                        rule.exceeds_meter(Field::Flow, &meter, size * 60 / 8, size / 2)
-                            .snat(source, shared.as_ref()),
-                    );
-                    Some(own)
+                            .goto(&overflow),
+                        rule.clone()
+                            .exceeds_meter(Field::Flow, &meter, size * 60 / 8, size / 2)
+                            .goto(&overflow),
+                        rule.snat(source, Some(own)),
+                    ]);
                 }
-                _ => shared.as_ref().or(own.as_ref()),
-            };
-            rules.extend(usual.map(|ports| {
-                any.clone()
-                    .has_source_port(mapped)
-                    .snat(source, Some(ports))
-            }));
+                _ => rules.extend(to_shared(rule)),
+            }
         }
-        table.add_chain(
-            &self.chain_name(),
-            None,
-            rules.into_iter().chain([any.snat(source, None)]),
-        );
+
+        rules.push(any.snat(source, None));
+        table.add_chain(&self.chain_name(), None, rules);
+    }
+
+    /// Maps the connections that a rule matches to the shared ports of a class. It returns no rule
+    /// if there are none.
+    fn translate_to_shared(self, rule: Rule, class: usize) -> Vec<Rule> {
+        let (Translation::Local(source, PortBlocks { shared, .. })
+        | Translation::Remote(source, shared)) = self;
+        let (Some(for_udp), Some(for_tcp)) = (
+            &split_block(shared)[class],
+            &split_block(SHARED_BLOCK)[class],
+        ) else {
+            return Vec::new();
+        };
+
+        // Pods draw from the same ephemeral ports, and prefer even ones. Random ports collide less.
+        let tcp = rule.clone().l4proto(TCP);
+        let tcp = match self {
+            Translation::Local(..) => tcp.snat_randomly(source, for_tcp),
+            Translation::Remote(..) => tcp.snat(source, Some(for_tcp)),
+        };
+        vec![tcp, rule.snat(source, Some(for_udp))]
     }
 }
 

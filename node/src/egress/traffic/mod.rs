@@ -364,8 +364,8 @@ impl Monitor {
             .nat_failures
             .1
             .is_some_and(|at| now < at + STALL_EXPIRY);
-        let exhausted = has_failures.then(|| ports::find_exhausted(&connections, &targets.hosted));
-        self.latest.report.exhausted = exhausted.into_iter().flatten().take(REPORTED_MAX).collect();
+        let exhausted = ports::find_exhausted(&connections, &targets.hosted, has_failures);
+        self.latest.report.exhausted = exhausted.into_iter().take(REPORTED_MAX).collect();
         self.last_audit = Some((now, now.elapsed()));
         self.has_new_connections = false;
         Ok(())

@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 
-use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts, is_in_block};
+use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
 use holdfast_api::v1::traffic_report::Exhaustion;
 
+use crate::egress::continuity::is_flow_in_block;
 use crate::egress::cooling_ports::is_placeholder;
 use crate::egress::plan::FullBlock;
 use crate::egress::ruleset::could_burst_overflow_block;
-use crate::netlink::conntrack::Connection;
+use crate::netlink::conntrack::{Connection, TCP};
 use crate::netlink::ranges::Ranges;
 
 /// NAT tries only some ports of a range, and begins to fail at this percentage.
 const USABLE_PERCENT: usize = 80;
-/// Half of the shared ports that a Node uses.
+/// Half of the shared ports that a Node uses for UDP.
 const CROWDED: usize = 8_064;
 
 /// `blocks` has the block of each local Pod, by destination.
@@ -62,29 +63,43 @@ pub fn find_full_blocks(
 }
 
 /// The servers for which a hosted egress IP has used up its shared ports.
-pub fn find_exhausted(connections: &[Connection], hosted: &BTreeSet<IpAddr>) -> Vec<Exhaustion> {
+///
+/// TCP needs no evidence of NAT failures here, because its Pod's own Node may run out of ports first.
+pub fn find_exhausted(
+    connections: &[Connection],
+    hosted: &BTreeSet<IpAddr>,
+    has_nat_failures: bool,
+) -> Vec<Exhaustion> {
+    let whole = [SourcePorts::of(SHARED_BLOCK)];
     let halves = [0, 1].map(|half| SourcePorts::of(2 * SHARED_BLOCK + half));
+
     let mut used = BTreeMap::<_, BTreeMap<IpAddr, usize>>::new();
-    for Connection {
-        client,
-        source,
-        server,
-        ..
-    } in connections
+    for connection in connections
         .iter()
         .filter(|it| hosted.contains(&it.source.ip()))
     {
-        if let Some(range) = halves
+        let Connection {
+            protocol,
+            client,
+            source,
+            server,
+            ..
+        } = *connection;
+        let blocks = match protocol {
+            TCP => &whole[..],
+            _ if has_nat_failures => &halves,
+            _ => continue,
+        };
+        if let Some(range) = blocks
             .iter()
             .flatten()
             .find_map(|it| it.range_with(source.port()))
         {
-            let by_pod = used
-                .entry((source.ip(), *server, *range.start(), range.len()))
-                .or_default();
-            *by_pod.entry(client.ip()).or_default() += 1;
+            let key = (source.ip(), server, protocol, *range.start(), range.len());
+            *used.entry(key).or_default().entry(client.ip()).or_default() += 1;
         }
     }
+
     used.retain(|(.., size), by_pod| 100 * by_pod.values().sum::<usize>() >= USABLE_PERCENT * size);
     let exhausted = used
         .into_iter()
@@ -105,7 +120,7 @@ pub fn find_crowded_placeholders(
 ) -> BTreeSet<(IpAddr, std::net::SocketAddr)> {
     let shared = connections
         .iter()
-        .filter(|it| is_in_block(it.source.port(), SHARED_BLOCK));
+        .filter(|it| is_flow_in_block(it, SHARED_BLOCK));
     let mut used = HashMap::<_, usize>::new();
     for it in shared.clone() {
         *used.entry((it.source.ip(), it.server)).or_default() += 1;

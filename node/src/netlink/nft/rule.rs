@@ -312,6 +312,21 @@ impl Rule {
 
     /// `snat to ADDRESS:PORTS`.
     pub fn snat(self, address: IpAddr, ports: Option<&RangeInclusive<u16>>) -> Rule {
+        self.snat_with_flags(address, ports, None)
+    }
+
+    /// `snat to ADDRESS:PORTS fully-random`. It changes a port even if that is in the range.
+    pub fn snat_randomly(self, address: IpAddr, ports: &RangeInclusive<u16>) -> Rule {
+        // `NF_NAT_RANGE_MAP_IPS`, `_PROTO_SPECIFIED` and `_PROTO_RANDOM_FULLY`.
+        self.snat_with_flags(address, Some(ports), Some(0x1 | 0x2 | 0x10))
+    }
+
+    fn snat_with_flags(
+        self,
+        address: IpAddr,
+        ports: Option<&RangeInclusive<u16>>,
+        flags: Option<u32>,
+    ) -> Rule {
         // The type, the family, and the registers of the address and of the two ports.
         let mut nat = vec![
             u32_attribute(1, 0),
@@ -328,6 +343,7 @@ impl Rule {
                 rule = rule.immediate(register, DataAttribute::Value(port.to_be_bytes().into()));
             }
         }
+        nat.extend(flags.map(|flags| u32_attribute(7, flags)));
         rule.push_raw("nat", nat)
     }
 
