@@ -492,8 +492,12 @@ impl Routes {
         if number != 0 && self.unconfirmed.remove(node) {
             applied.extend(self.pods_by_node.get(node));
         }
+        self.record_programmed(node, applied);
+    }
 
-        for address in applied {
+    /// Remembers where a Node sends the traffic of those of these Pods whose routes it has applied.
+    fn record_programmed(&mut self, node: &Name, pods: Vec<IpAddr>) {
+        for address in pods {
             if self.is_applied(node, address) == Some(true)
                 && let Some(pod) = self
                     .pods
@@ -595,6 +599,8 @@ impl Routes {
                 .flat_map(BTreeMap::keys),
         );
         order.all_routes = is_complete && digests.is_none();
+
+        let mut unchanged = Vec::new();
         for address in addresses {
             let pod = self
                 .pods
@@ -609,7 +615,10 @@ impl Routes {
                         None => digests.remove(&address).is_none(),
                     });
             match route {
-                _ if is_unchanged => continue,
+                _ if is_unchanged => {
+                    unchanged.push(address);
+                    continue;
+                }
                 Some(route) => order.routes.push(route),
                 None => order.ended_routes.push(address.to_string()),
             }
@@ -617,6 +626,9 @@ impl Routes {
                 unapplied.insert(address, order.number);
             }
         }
+
+        // No acknowledgement will follow for these.
+        self.record_programmed(node, unchanged);
         self.digests.extend(
             digests
                 .filter(|_| !is_complete)
