@@ -160,6 +160,8 @@ struct Stream {
     /// The key and duration of the lease that the last report requested, until it is granted.
     pending_lease: Option<(u32, Duration)>,
     stopping_since: Option<Instant>,
+    /// Whether the agent has asked to stop, even if its session does not show that yet.
+    will_stop: bool,
     /// Whether the next order must request a heartbeat.
     needs_heartbeat: bool,
     /// An agent of 0.1.0 repairs its fence at every tenth number, and renewals have no new one.
@@ -243,6 +245,20 @@ impl Agent {
         self.stream
             .as_ref()
             .is_some_and(|stream| stream.stopping_since.is_some())
+    }
+
+    /// Keeps new IPs from an agent whose stop is not decided yet.
+    pub fn expect_stop(&mut self) {
+        if let Some(stream) = &mut self.stream {
+            stream.will_stop = true;
+        }
+    }
+
+    /// Whether it gives up an IP that the ledger has not moved yet, as in a shutdown.
+    pub fn is_withdrawing_from(&self, address: IpAddr, epoch: u64) -> bool {
+        let carried = self.carried.get(&address);
+        self.state() == Some(&SessionState::Withdrawn)
+            && carried.is_some_and(|hosted| hosted.epoch == epoch)
     }
 
     /// Whether the ledger has a session of which this leader has had no heartbeat.
@@ -341,6 +357,7 @@ impl Agent {
                 .is_some_and(|session| session.state == SessionState::Active)
         };
         self.may_hold.is_some()
+            && self.stream.as_ref().is_none_or(|stream| !stream.will_stop)
             && [&self.desired, &self.recorded, &self.proposed]
                 .into_iter()
                 .all(is_active)

@@ -118,7 +118,9 @@ impl Moves {
             return false;
         };
 
-        info!(%address, from = %planned.from, %to, epoch, "moving an egress IP");
+        if planned.from != *to {
+            info!(%address, from = %planned.from, %to, epoch, "moving an egress IP");
+        }
         planned.to = Some(to.clone());
         planned.epoch = epoch;
         planned.has_answered = false;

@@ -14,9 +14,9 @@ use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::{Name, Revision, Store};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking, yield_now};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::coordinator::{Coordinator, TICK};
+use crate::coordinator::{Coordinator, EVIDENCE_TIMEOUT, TICK};
 use crate::gateway::Gateway;
 use crate::messages::{Input, Output, Proposal, Rows, StreamOutput, Turn};
 use crate::options::to_millis;
@@ -245,6 +245,7 @@ impl Term {
         let store = node.store().clone();
         let mut history = JoinSet::new();
         history.spawn_blocking(move || list_ended_sessions(&store, revision));
+        let mut pod_reads = JoinSet::<(Name, String, Option<bool>)>::new();
         let mut unpublished = None;
         while !requests.is_closed() {
             let first = tokio::select! {
@@ -253,6 +254,10 @@ impl Term {
                 Some(Ok((rows, ended))) = proposals.join_next() => Some(Request::Input(Input::ProposalEnded(rows, ended))),
                 Some(Ok(ended)) = history.join_next() => {
                     coordinator.set_ended_sessions(ended);
+                    None
+                }
+                Some(Ok((node, uid, Some(is_running)))) = pod_reads.join_next() => {
+                    coordinator.record_pod_read(&node, &uid, is_running);
                     None
                 }
                 Ok(()) = revisions.changed() => None,
@@ -299,6 +304,14 @@ impl Term {
                     }
                     Request::Query(answer) => answer(&coordinator),
                 }
+            }
+            for (node, uid) in coordinator.take_pod_reads() {
+                let view = gateway.view.clone();
+                pod_reads.spawn(async move {
+                    let read =
+                        timeout(EVIDENCE_TIMEOUT, view.read_is_pod_running(&node, &uid)).await;
+                    (node, uid, read.ok().flatten())
+                });
             }
             if coordinator.needs_ledger() {
                 node.read(|ledger| coordinator.read_ledger(ledger));

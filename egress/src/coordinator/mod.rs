@@ -7,6 +7,7 @@
 //! | file | does |
 //! |---|---|
 //! | `admission` | queues new streams |
+//! | `shutdown` | tells an agent's restart from its Node's shutdown |
 //! | `streams` | accepts streams, handles heartbeats, and sends orders |
 //! | `proposals` | keeps the ledger's sessions, witnesses and exclusions current |
 //! | `assignment` | assigns IPs, and reports their state |
@@ -15,6 +16,7 @@
 mod admission;
 mod assignment;
 mod proposals;
+mod shutdown;
 mod streams;
 mod warnings;
 
@@ -31,6 +33,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use self::admission::Admission;
+pub(crate) use self::shutdown::EVIDENCE_TIMEOUT;
 use self::streams::Stream;
 use crate::bgp::Bgp;
 use crate::floating_map::{FloatingMap, Target};
@@ -110,6 +113,8 @@ pub struct Coordinator {
     traffic: Traffic,
     /// How the CNI hides the Pods' traffic from the agents, with the remedy.
     cni_bypass: Option<String>,
+    /// See [`Coordinator::take_pod_reads`].
+    pod_reads: Vec<(Name, String)>,
     calico_warnings: BTreeMap<Name, String>,
     node_with_unknown_range: Option<Name>,
     /// The revision at which a Node without an agent lost its session under an earlier leader.
@@ -190,6 +195,7 @@ impl Coordinator {
             states: AddressStates::default(),
             traffic: Traffic::default(),
             cni_bypass: None,
+            pod_reads: Vec::new(),
             calico_warnings: BTreeMap::new(),
             node_with_unknown_range: None,
             ended_sessions: BTreeMap::new(),

@@ -5,30 +5,26 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::gateway::HAND_OVER_MAX;
 use holdfast_api::v1;
-use holdfast_bridge::gateway::ClusterNode;
-use holdfast_k8s_objects::cilium::EGRESS_PREFIX;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 use ipnet::IpNet;
 
 use super::Coordinator;
+use super::shutdown::Stop;
 use crate::lease::{IDLE_HEARTBEAT_INTERVAL, Identity};
 use crate::messages::{Hello, Output, Proposal, Rows, StreamOutput};
 use crate::options::to_millis;
-use crate::placements::{Host, Item};
+use crate::placements::Host;
 use crate::topology::{Portion, SentTopology};
 
-/// How long the watch may take to show that the Pod of a stopping agent is being deleted.
-const WATCH_LAG: Duration = Duration::from_secs(1);
 /// The most unwatched agents that get a deferred order in one tick.
 const DEFERRED_MAX: usize = 100;
 
 #[derive(Default)]
 pub(super) struct Stream {
     pub(super) id: u64,
-    pod_uid: Option<String>,
-    /// Until this deadline, the reports of a stopping agent count as ordinary heartbeats.
-    stop_deadline: Option<Instant>,
+    pub(super) pod_uid: Option<String>,
+    pub(super) stop: Option<Stop>,
     topology: SentTopology,
     /// The digest of the agent's map of floating IPs, once it has all orders sent.
     floating_digest: Option<u64>,
@@ -217,64 +213,6 @@ impl Coordinator {
             self.request_reassignment(node);
         }
         self.due.insert(node.clone());
-    }
-
-    /// Returns whether no new agent will start if this one stops. An agent that stops while its Pod
-    /// is not being deleted was stopped by its Node, which may be down for minutes. The stop is
-    /// removed from the report until the watch has had time to show a deletion.
-    fn detect_shutdown(
-        &mut self,
-        node: &Name,
-        report: &mut v1::NodeReport,
-        is_pod_running: impl Fn(&str) -> bool,
-        now: Instant,
-    ) -> bool {
-        if report.last_lease_ms.is_none() {
-            return false;
-        }
-
-        // The Pods of a cordoned Node run on, and their floating IPs have nowhere else to go.
-        let has_floating_ips = || {
-            self.placements
-                .list_placed()
-                .any(|(item, host)| host == node && item.is_floating())
-        };
-        let is_leaving =
-            |listed: &ClusterNode| listed.leaving && !(listed.cordoned && has_floating_ips());
-        if self
-            .cluster
-            .as_ref()
-            .is_some_and(|cluster| cluster.nodes.get(node).is_none_or(is_leaving))
-        {
-            return true;
-        }
-        // Until the Pods are listed, the stop may as well be an upgrade. A Cilium policy cannot
-        // follow its IP before then, and a move would break all its connections.
-        let is_for_policy = |(item, host): (&Item, &Name)| {
-            host == node && (item.egress.starts_with(EGRESS_PREFIX) || item.is_floating())
-        };
-        let may_be_shutdown =
-            || self.cluster.is_some() || !self.placements.list_placed().any(is_for_policy);
-
-        let Some(stream) = self
-            .streams
-            .get_mut(node)
-            .filter(|_| report.last_lease_ms > Some(0))
-        else {
-            return false;
-        };
-        let deadline = stream.stop_deadline.get_or_insert(now + WATCH_LAG);
-        if !stream
-            .pod_uid
-            .as_ref()
-            .is_some_and(|uid| may_be_shutdown() && (self.cluster.is_none() || is_pod_running(uid)))
-        {
-            // A restart lease may be granted now, so no later report may count as an ordinary
-            // heartbeat.
-            *deadline = now;
-            return false;
-        }
-        report.last_lease_ms.take_if(|_| now < *deadline).is_none()
     }
 
     /// A new leader learns which Node has a static IP only from the agents' routes.

@@ -186,7 +186,8 @@ impl Sessions {
         listings
     }
 
-    /// Begins a move for each IP that is placed on one Node and held by another.
+    /// Begins a move for each IP that is placed on one Node and held by another, or whose Node
+    /// withdraws.
     fn begin_moves(&mut self, placements: &Placements, holders: &Holders, now: Instant) {
         let placed: HashMap<_, _> = placements
             .list_placed()
@@ -200,8 +201,12 @@ impl Sessions {
             .list_placed()
             .filter(|(item, _)| !item.is_floating())
         {
+            // A Node that shuts down may report its connections before the ledger has the next Node.
+            let is_withdrawing = |node: &Name| {
+                self.agents[node].is_withdrawing_from(item.address, item.assignment.epoch)
+            };
             let holder = match holders.get(&item.address).map(Vec::as_slice) {
-                Some([only]) if only != next => Some(only),
+                Some([only]) if only != next || is_withdrawing(only) => Some(only),
                 _ => None,
             };
             if self

@@ -1,9 +1,14 @@
 //! The queries about Pods that the Egress gateway sends to the leader's bridge.
 
 use std::collections::{BTreeMap, HashSet};
+use std::fmt;
 
+use holdfast_k8s_client::{RequestError, with_timeout};
 use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::ListParams;
+use kube::{Api, Client};
 use tokio::sync::{mpsc, oneshot};
 
 /// This replica has not listed the Pods: it is not the leader, or the API server has not responded
@@ -20,6 +25,29 @@ pub struct ExplainRequest {
     pub reply: oneshot::Sender<Option<PodSelection>>,
 }
 
+/// Reads single Pods from the API server, for answers that cannot wait for the list of all.
+#[derive(Clone)]
+pub struct PodReader(pub Client);
+
+impl PodReader {
+    /// Whether a Node has a Pod with this UID and without a `deletionTimestamp`.
+    pub async fn read_is_running(&self, node: &str, uid: &str) -> Result<bool, RequestError> {
+        // The API server has an index for this field, and none for UIDs.
+        let on_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
+        let pods = with_timeout(Api::<Pod>::all(self.0.clone()).list_metadata(&on_node)).await?;
+
+        Ok(pods.iter().any(|pod| {
+            pod.metadata.uid.as_deref() == Some(uid) && pod.metadata.deletion_timestamp.is_none()
+        }))
+    }
+}
+
+impl fmt::Debug for PodReader {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("PodReader")
+    }
+}
+
 /// The query state that the current leader session's tracker shares. It is cleared when that
 /// session ends.
 #[derive(Debug, Default)]
@@ -28,6 +56,7 @@ pub struct PodQueries {
     pub on_host: HashSet<Name>,
     /// The number of Pods of each Egress.
     pub selected: BTreeMap<Name, u32>,
+    pub reader: Option<PodReader>,
     /// The channel for explain requests, once the Pods are listed.
     pub explainer: Option<mpsc::Sender<ExplainRequest>>,
 }

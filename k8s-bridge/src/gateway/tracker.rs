@@ -25,7 +25,7 @@ use super::cluster::ClusterParts;
 use super::cni_bypass::{check_cni, poll_cni_settings};
 use super::count_rate_limit::CountRateLimit;
 use super::egress_status::GatewayStatus;
-use super::pod_queries::ExplainRequest;
+use super::pod_queries::{ExplainRequest, PodReader};
 use super::pod_ranges::{poll_pod_ranges, select_ranges_in_use};
 use super::service_cidrs::poll_service_cidrs;
 use super::view::{GatewayView, Source, Update};
@@ -99,6 +99,10 @@ impl Tracker {
         client: Client,
         mut watch_events: mpsc::UnboundedReceiver<WatchEvent>,
     ) {
+        let reader = PodReader(client.clone());
+        self.view
+            .update_queries(self.source, |queries| queries.reader = Some(reader));
+
         let mut revision = self.ledger.revision();
         let mut subscribed = self.view.watch_new_subscribers();
         let mut polled_ranges = poll_pod_ranges(client.clone()).boxed();

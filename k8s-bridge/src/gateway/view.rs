@@ -4,12 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_k8s_selection::{PodAddress, PodSelection};
 use holdfast_k8s_status::{Realisation, Realisations};
 use holdfast_statemachine::Name;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::cluster::Cluster;
@@ -45,6 +47,7 @@ pub enum Notice {
 pub(super) type BgpConflicts = BTreeMap<Name, BTreeSet<Name>>;
 /// The maximum number of warnings that are queued for Events.
 const WARNINGS_MAX: usize = 64;
+const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The latest term in which the gateway has published, and the data plane state of each Egress in
 /// that term.
@@ -161,6 +164,22 @@ impl GatewayView {
     /// `deletionTimestamp`, whatever its phase. It is false if that is not known.
     pub fn runs_on_host(&self, pod_uid: &str) -> bool {
         self.subscription.lock().queries.on_host.contains(pod_uid)
+    }
+
+    /// The same for a Pod of this Node, as the API server has it now. It waits for a leader session,
+    /// so the caller must bound it. `None` if the request fails.
+    pub async fn read_is_pod_running(&self, node: &str, pod_uid: &str) -> Option<bool> {
+        let reader = loop {
+            let reader = self.subscription.lock().queries.reader.clone();
+            match reader {
+                Some(reader) => break reader,
+                None => sleep(SESSION_POLL_INTERVAL).await,
+            }
+        };
+
+        let read = reader.read_is_running(node, pod_uid).await;
+        read.inspect_err(|error| warn!(node, %error, "failed to read the Pod of a stopping agent"))
+            .ok()
     }
 
     /// The number of non-terminated Pods of every Egress. It is empty until this leader has listed
