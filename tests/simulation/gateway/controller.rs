@@ -1,6 +1,6 @@
 //! The real ledger on a modelled log, and the engines of its leader, joined as `Term` joins them.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -14,10 +14,11 @@ use holdfast_statemachine::command::RaiseRules;
 
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::store::restored_rows;
-use holdfast_statemachine::{Action, Adopt, Command, Entry, Key, Ledger, Mode, Name, Row, Source};
+use holdfast_statemachine::{Action, Adopt, Command, Entry, Key, Ledger, Mode, Row, Source};
 use rand::RngExt;
 
 use crate::api::Api;
+use crate::epochs::EpochChecker;
 use crate::machine::{Machine, RESTART_LEASE};
 use crate::network::{Network, Request, pop_due};
 
@@ -33,6 +34,8 @@ pub enum ControllerFault {
     ApiDown,
     /// The bridge has listed the objects, but may not write to the ledger yet.
     ImportDelayed,
+    /// A new leader's list of Pods takes this long. It can read single ones.
+    Listing,
 }
 
 struct Leader {
@@ -44,15 +47,8 @@ struct Leader {
     extensions: VecDeque<v1::ReportExtension>,
     proposals: VecDeque<(Instant, (Rows, Action))>,
     listed_pods: Option<BTreeMap<IpAddr, PodAddress>>,
-    closed_streams: BTreeSet<u64>,
-}
-
-struct QueuedReport {
-    node: Name,
-    stream: u64,
-    report: v1::NodeReport,
-    /// Whether the Node's next stream is ahead of it in the queue.
-    is_overtaken: bool,
+    /// The assignments that it has sent since they were last checked, each with its stream.
+    assigned: Vec<(u64, v1::Assignment)>,
 }
 
 /// A leader that runs on in the minority of a partition. Its proposals never commit.
@@ -109,33 +105,6 @@ impl Leader {
         }
     }
 
-    /// The reports that wait for the coordinator, on streams that it has not closed.
-    fn list_queued_reports(&self) -> Vec<QueuedReport> {
-        let mut reconnected = BTreeSet::new();
-        let mut reports = Vec::new();
-
-        for input in &self.inputs {
-            match input {
-                Input::Opened { hello, .. } => _ = reconnected.insert(&hello.agent.node),
-                Input::Heartbeat {
-                    node,
-                    stream,
-                    report,
-                    ..
-                } if !self.closed_streams.contains(stream) => {
-                    reports.push(QueuedReport {
-                        node: node.clone(),
-                        stream: *stream,
-                        report: (**report).clone(),
-                        is_overtaken: reconnected.contains(node),
-                    });
-                }
-                _ => {}
-            }
-        }
-        reports
-    }
-
     /// Sends the outputs for streams, and returns the others. A deposed leader has no newer
     /// `ledger`.
     fn run_coordinator(
@@ -176,8 +145,9 @@ impl Leader {
         }) {
             let extension = self.coordinator.take_extension(&output);
             if let Output::Stream(id, output) = output {
-                if matches!(output, StreamOutput::Close) {
-                    self.closed_streams.insert(id);
+                if let StreamOutput::Order(order) = &output {
+                    let assigned = order.assignments.iter().flat_map(|all| &all.items);
+                    self.assigned.extend(assigned.map(|it| (id, it.clone())));
                 }
                 self.renewer.handle_output(id, &output);
                 network.send_extended(id, output, extension);
@@ -187,6 +157,17 @@ impl Leader {
         }
         others
     }
+
+    /// Answers the coordinator's reads of single Pods, unless the API server is down.
+    fn read_pods(&mut self, has_api: bool, machines: &[Machine]) {
+        for (node, uid) in self.coordinator.take_pod_reads() {
+            let machine = machines.iter().find(|machine| machine.name == node);
+            if let Some(machine) = machine.filter(|_| has_api) {
+                self.coordinator
+                    .record_pod_read(&node, &uid, machine.is_pod_running());
+            }
+        }
+    }
 }
 
 pub struct Controller {
@@ -195,6 +176,9 @@ pub struct Controller {
     pub ledger: Ledger,
     pub faults: BTreeMap<ControllerFault, Instant>,
     pub failover_blocker: Option<String>,
+    /// What an order has shown to be wrong.
+    pub violation: Option<String>,
+    epochs: EpochChecker,
     cluster_id: u64,
     index: u64,
     term: u64,
@@ -221,6 +205,8 @@ impl Controller {
             ledger: Ledger::new(),
             faults,
             failover_blocker,
+            violation: None,
+            epochs: EpochChecker::default(),
             cluster_id,
             index,
             term: 1,
@@ -244,6 +230,12 @@ impl Controller {
         ]
         .into_iter()
         .any(|it| self.has_fault(it))
+    }
+
+    pub fn has_listed_pods(&self) -> bool {
+        self.leader
+            .as_ref()
+            .is_some_and(|leader| leader.listed_pods.is_some())
     }
 
     pub fn can_write(&self) -> bool {
@@ -341,6 +333,8 @@ impl Controller {
         self.deposed = None;
         self.ledger =
             Ledger::from_rows(backup.unwrap_or_default()).expect("a ledger has written them");
+        self.epochs
+            .record_restore(self.ledger.tables().clock().revision);
         if self.ledger.tables().adoption().is_none() {
             let begin = Action::Adopt(Adopt::Begin {
                 mode: Mode::Standalone,
@@ -357,7 +351,8 @@ impl Controller {
         self.faults.retain(|_, until| network.now < *until);
         self.deposed
             .take_if(|it| network.now > it.leads_until + Duration::from_secs(10));
-        let has_api = self.is_leading() && !self.has_fault(ControllerFault::ApiDown);
+        let is_listing = self.has_fault(ControllerFault::Listing) && !self.has_listed_pods();
+        let has_api = self.is_leading() && !self.has_fault(ControllerFault::ApiDown) && !is_listing;
         let may_sync =
             has_api && self.can_write() && !self.has_fault(ControllerFault::ImportDelayed);
         let has_synced = may_sync && std::mem::take(&mut api.has_changed);
@@ -415,11 +410,10 @@ impl Controller {
                 proposals,
                 listed_pods,
                 extensions: VecDeque::new(),
-                closed_streams: BTreeSet::new(),
+                assigned: Vec::new(),
             });
-            // A new leader has to list the Pods.
             self.faults
-                .entry(ControllerFault::ApiDown)
+                .entry(ControllerFault::Listing)
                 .or_insert_with(|| network.draw_time(800));
         }
         network.streams.retain(|_, it| {
@@ -465,14 +459,19 @@ impl Controller {
         else {
             return;
         };
-        let reports = leader.list_queued_reports();
         let outputs = leader.run_coordinator(Some(&self.ledger), is_leader, machines, network);
+        leader.read_pods(
+            !self.faults.contains_key(&ControllerFault::ApiDown),
+            machines,
+        );
 
-        // A coordinator that admits the next stream discards the rest of the old one.
-        for queued in reports {
-            if !(queued.is_overtaken && leader.closed_streams.contains(&queued.stream)) {
-                network.read_reports.push((queued.node, queued.report));
-            }
+        for (id, assignment) in leader.assigned.drain(..) {
+            let node = network
+                .streams
+                .get(&id)
+                .map(|it| &machines[it.machine].name);
+            let violation = node.and_then(|node| self.epochs.check_assignment(node, &assignment));
+            self.violation = self.violation.take().or(violation);
         }
 
         for output in outputs {

@@ -68,10 +68,10 @@ impl World {
             .or_else(|| (0..self.machines.len()).find_map(|node| self.find_wrong_map(node)))
     }
 
-    /// The Node of the ordinal's Pod, if a current agent runs there.
+    /// The Node of the ordinal's Pod, if its agent knows floating IPs.
     fn find_expected_host(&self, ordinal: u8) -> Option<usize> {
         let node = self.api.floating.pods.get(&ordinal)?.node;
-        (self.machines[node].running_release() == Some(Release::Current)).then_some(node)
+        (self.machines[node].running_release() >= Some(Release::Fifth)).then_some(node)
     }
 
     fn find_wrong_host(&self, ordinal: u8) -> Option<String> {
@@ -102,14 +102,14 @@ impl World {
         let state = self.api.status.get(&key).map(|shown| &shown.state);
 
         let is_right = match (machine.running_release(), state) {
-            (Some(Release::Current), Some(Realised::On(node))) => {
+            (Some(Release::Fifth | Release::Current), Some(Realised::On(node))) => {
                 *node == machine.name && pod.ip.is_some()
             }
-            (Some(Release::Current), Some(Realised::Impaired(node, _))) => {
+            (Some(Release::Fifth | Release::Current), Some(Realised::Impaired(node, _))) => {
                 *node == machine.name && pod.ip.is_none()
             }
             (Some(release), Some(Realised::Blocked(why))) => {
-                release < Release::Current && why.contains("too old")
+                release < Release::Fifth && why.contains("too old")
             }
             (None, Some(Realised::Pending(why) | Realised::Blocked(why))) => {
                 let is_passing = machine.passing_ips().contains(&key.1);
@@ -123,7 +123,7 @@ impl World {
 
     fn find_wrong_map(&self, node: usize) -> Option<String> {
         let machine = &self.machines[node];
-        if machine.running_release() != Some(Release::Current) || !machine.faults.is_empty() {
+        if machine.running_release() < Some(Release::Fifth) || !machine.faults.is_empty() {
             return None;
         }
 
@@ -254,6 +254,31 @@ fn a_restore_does_not_return_a_floating_ip_while_its_next_node_has_a_lease() {
     world.machines[HOST].faults.clear();
     world.run_for(30_000);
     world.settle_floating_ips(0);
+}
+
+/// The backup has the Pod on a Node that has since lost the IP to another.
+#[test]
+fn a_restored_placement_has_a_new_epoch() {
+    let mut world = start_with_pod();
+    let backup = world.controller.back_up();
+    world.start_floating_pod(0, NEXT);
+    world.settle_floating_ips(3_000);
+
+    // This makes it release the IP, which it would otherwise keep through the restore.
+    world.machines[NEXT].release = Release::Fourth;
+    world.machines[NEXT].terminate_agent(true, &mut world.network);
+    world.run_for(5_000);
+
+    world.change_leader();
+    world.controller.restore(Some(backup), &world.network);
+    world.api.has_changed = true;
+    world.run_for(1);
+    world.impair_controller(ControllerFault::ImportDelayed, 30_000);
+    world.expect_within(29_000, "the backup's placement", |world| {
+        world.machines[HOST].passing_ips().contains(&floating_ip(0))
+    });
+
+    world.settle_floating_ips(40_000);
 }
 
 /// Pins the checker's exemption for a Node whose agent is rolled back.

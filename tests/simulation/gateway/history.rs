@@ -1,5 +1,5 @@
-//! A random history: rounds of overlapping operations and faults, each followed by a recovery, and
-//! then a Node's loss.
+//! A random history: rounds of overlapping operations and faults or of one fault, each followed by a
+//! recovery, and then a Node's loss.
 //!
 //! It keeps to the assumptions of `egress/FENCING.md`. A Node is off while it is deleted or out of
 //! service, and a restore begins while the agents run.
@@ -12,23 +12,26 @@ use holdfast_statemachine::rules::NEWEST;
 use holdfast_statemachine::{Action, Key, Row};
 use rand::RngExt;
 
-use crate::api::{IPS, NodeObject};
+use crate::api::{IPS, NodeObject, egress_ip};
 use crate::controller::ControllerFault;
 use crate::floating::{LONG_WAIT, LONGEST_WAIT};
 use crate::floating_set::FloatingSet;
 use crate::machine::{FloatingLease, NodeFault, Release};
+use crate::ports::{Disturbance, Failovers};
 use crate::world::World;
 
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 4;
 /// From the end of all faults until every IP is hosted: a restart lease, the witnesses' grace, and
 /// a failover.
 const RECOVERY_MS: u64 = 35_000;
 /// After this long, no lease, vouch or presumption from before a recovery is left.
 const CALM_MS: u64 = 13_000;
 const FOREVER: u64 = 1_000_000;
+/// The longest wait before IPs leave a Node without a gateway, and their move.
+const GATEWAY_WAIT_MS: u64 = 125_000;
 
 /// A seed has one history for each.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
     Egresses,
     /// Also a StatefulSet whose Pods have floating IPs, at cluster version 5.
@@ -89,6 +92,32 @@ enum Event {
     Reconfigure(usize, FloatingLease, u64),
 }
 
+impl Event {
+    fn rate_disturbance(self) -> Disturbance {
+        use ControllerFault::{NoLeader, NoQuorum, Paused, Stalled};
+        match self {
+            Event::Upgrade(_, release) if release < Release::Fifth => Disturbance::BeyondPromise,
+            Event::ReplaceEgress(_)
+            | Event::Controller(NoLeader | NoQuorum | Paused, _)
+            | Event::LeaderChange(_)
+            | Event::LeaseChange(_)
+            | Event::Partition(..)
+            // Every move to this Node loses its flows.
+            | Event::Node(_, NodeFault::ConntrackFull, _) => Disturbance::BeyondPromise,
+            Event::Node(_, NodeFault::PoolUnserved | NodeFault::GatewayLost, _) => Disturbance::Harmless,
+            Event::Controller(Stalled, _)
+            | Event::Node(..)
+            | Event::Crash(..)
+            | Event::PowerCut(..)
+            | Event::Reboot(_)
+            | Event::Reconfigure(..)
+            | Event::DeleteNode(_)
+            | Event::OutOfService(_) => Disturbance::OneFailover,
+            _ => Disturbance::Harmless,
+        }
+    }
+}
+
 /// What a round has done so far, and thus which leases may expire.
 #[derive(Default)]
 struct Damage {
@@ -106,21 +135,37 @@ struct History {
     backup: Vec<(Key, Row)>,
     damage: Damage,
     oldest_release: Release,
+    /// Whether some Nodes hand over only a few flows, so that each move may be a failover.
+    has_small_hand_overs: bool,
 }
 
-/// Returns the digest of its messages.
-pub fn run_history(seed: u64, workload: Workload) -> u64 {
+pub struct Outcome {
+    /// Of all messages.
+    pub digest: u64,
+    pub failovers: Failovers,
+}
+
+pub fn run_history(seed: u64, workload: Workload) -> Outcome {
     let mut history = History::start(seed, workload);
     if workload != Workload::Egresses {
         history.start_floating_pods();
     }
 
     for _ in 0..ROUNDS {
-        history.run_round();
+        history.begin_round();
+        if history.draw(3) == 0 {
+            history.strike_one_host();
+        } else {
+            history.run_overlapping_events();
+        }
         history.recover();
     }
     history.lose_a_host();
-    history.world.network.digest()
+
+    Outcome {
+        digest: history.world.network.digest(),
+        failovers: history.world.checker.ports.failovers,
+    }
 }
 
 impl History {
@@ -142,17 +187,20 @@ impl History {
         let oldest_release = [
             Release::First,
             Release::Second,
-            Release::Second,
             Release::Third,
-            Release::Third,
-        ][random.random_range(0..5)];
+            Release::Fourth,
+            Release::Fifth,
+            Release::Fifth,
+            Release::Fifth,
+            Release::Current,
+        ][random.random_range(0..8)];
+        let has_small_hand_overs = random.random_ratio(1, 4);
         for machine in &mut world.machines {
             // This is just within the leader's margin.
             machine.timer_lag = Duration::from_millis(if random.random() { 480 } else { 0 });
-            machine.hand_over_max = random.random_ratio(1, 4).then_some(3);
+            machine.hand_over_max = (has_small_hand_overs && random.random()).then_some(3);
         }
         world.machines[0].release = oldest_release;
-        world.checker.ignores_ports = oldest_release == Release::First;
         // Every third history has a Cilium policy, and half of those have agents without a tunnel
         // or witnesses.
         world.api.cilium_gateway = seed.is_multiple_of(3).then(|| serde_json::json!({}));
@@ -163,12 +211,18 @@ impl History {
         world.log_event(&(world.controller.small_cluster, oldest_release));
         world.expect_within(5_000, "the first placements", World::hosts_all_ips);
         world.run_for(3_000);
+
+        // Cilium does the SNAT of its policies.
+        for ip in (0..IPS).filter(|ip| !world.api.is_of_policy(*ip)) {
+            world.checker.ports.start_flows(egress_ip(ip));
+        }
         History {
             backup: world.controller.back_up(),
             world,
             workload,
             damage: Damage::default(),
             oldest_release,
+            has_small_hand_overs,
         }
     }
 
@@ -194,11 +248,86 @@ impl History {
         }
     }
 
-    fn run_round(&mut self) {
+    /// Call when the cluster is at rest.
+    fn begin_round(&mut self) {
         self.damage = Damage::default();
         self.update_healthy_nodes();
         self.world.watch_floating_ips();
 
+        let has_old_agent = self.has_old_agent();
+        let ports = &mut self.world.checker.ports;
+        ports.record_recovery();
+        if has_old_agent {
+            ports.record_disturbance(Disturbance::BeyondPromise);
+        }
+        self.world.run_for(1);
+    }
+
+    fn has_old_agent(&self) -> bool {
+        let mut machines = self.world.machines.iter();
+        machines.any(|it| it.release.min(it.last_release) < Release::Fifth)
+    }
+
+    /// One fault of an IP's host, which is what most clusters see. Its outcome is certain.
+    fn strike_one_host(&mut self) {
+        let Some(host) = self.world.find_host(0) else {
+            self.world.fail("the cluster is not at rest");
+        };
+        let reports_health = self.oldest_release > Release::First;
+
+        match self.draw(8) {
+            0 if reports_health => {
+                self.run_event(Event::Node(host, NodeFault::GatewayLost, FOREVER));
+                self.world.expect_within(
+                    GATEWAY_WAIT_MS,
+                    "a move to a Node with a gateway",
+                    |world| world.find_host(0).is_some_and(|now| now != host),
+                );
+            }
+            1 if !self.has_old_agent() => self.upgrade_with_leader(host),
+            _ => {
+                let event = self.draw_host_fault(host);
+                self.run_event(event);
+
+                // An operator may react before the failover has ended.
+                let pause = self.draw(6_000);
+                self.world.run_for(pause);
+                if self.draw(2) == 0 {
+                    let next = self.draw_node();
+                    self.run_event(Event::Pin(0, next));
+                }
+                self.world.run_for(8_000);
+            }
+        }
+    }
+
+    fn draw_host_fault(&mut self, host: usize) -> Event {
+        let millis = 2_000 + self.draw(12_000);
+        match self.draw(8) {
+            0 => Event::Crash(host, millis),
+            1 => Event::Reboot(host),
+            2 => Event::Drain(host),
+            3 => Event::OutOfService(host),
+            4 => Event::Node(host, NodeFault::Paused, millis),
+            5 => Event::Node(host, NodeFault::CutToLeader, millis),
+            _ => Event::PowerCut(host, millis),
+        }
+    }
+
+    /// As Helm does it. No IP may be interrupted, however long the next leader lists Pods.
+    fn upgrade_with_leader(&mut self, host: usize) {
+        let election = self.draw(500);
+        let listing = self.draw(20_000);
+        self.world.checker.kept_ip = Some((egress_ip(0), host));
+
+        self.run_event(Event::Upgrade(host, Release::Current));
+        self.run_event(Event::LeaderChange(election));
+        self.run_event(Event::Controller(ControllerFault::Listing, listing));
+        self.world.run_for(listing + 8_000);
+        self.world.checker.kept_ip = None;
+    }
+
+    fn run_overlapping_events(&mut self) {
         match self.draw(8) {
             0 => self.backup = self.world.controller.back_up(),
             1 | 2 => self.restore(),
@@ -212,7 +341,7 @@ impl History {
 
         // Each round has its own few kinds of events, so that rare combinations and long runs of
         // one kind both occur.
-        let kinds: Vec<u64> = (0..=self.draw(5)).map(|_| self.draw(30)).collect();
+        let kinds: Vec<u64> = (0..=self.draw(5)).map(|_| self.draw(32)).collect();
         for _ in 0..2 + self.draw(8) {
             let kind = kinds[self.world.network.random.random_range(0..kinds.len())];
             let event = self.draw_event(kind);
@@ -318,7 +447,8 @@ impl History {
             24 => Event::EndRollbackWindow,
             25 => Event::Node(node, NodeFault::ConntrackFull, millis),
             26 => Event::Node(node, NodeFault::StalledDataPlane, millis),
-
+            28 => Event::Node(node, NodeFault::GatewayLost, millis * 3),
+            29 => Event::Controller(ControllerFault::Listing, millis * 2),
             _ => Event::TroubledMove(ip, node, millis),
         }
     }
@@ -460,7 +590,19 @@ impl History {
         self.run_event(trouble);
     }
 
+    fn record_disturbance(&mut self, disturbance: Disturbance) {
+        let ports = &mut self.world.checker.ports;
+        ports.record_disturbance(disturbance);
+
+        // Any event may cause a planned move, or the return of a pinned IP.
+        if self.has_small_hand_overs {
+            ports.record_disturbance(Disturbance::OneFailover);
+        }
+    }
+
     fn record_damage(&mut self, event: Event) {
+        self.record_disturbance(event.rate_disturbance());
+
         let damage = &mut self.damage;
         match event {
             Event::Drain(_)
@@ -474,7 +616,11 @@ impl History {
             | Event::SchedulePod(..)
             | Event::StartSandbox(_)
             | Event::DeletePod(_)
-            | Event::Node(_, NodeFault::ConntrackFull | NodeFault::PoolUnserved, _) => {}
+            | Event::Node(
+                _,
+                NodeFault::ConntrackFull | NodeFault::PoolUnserved | NodeFault::GatewayLost,
+                _,
+            ) => {}
             Event::Node(node, NodeFault::StalledDataPlane, _) => {
                 _ = damage.stalled_nodes.insert(node);
             }
@@ -524,7 +670,7 @@ impl History {
         let may_restart = !(*has_stalled || has_first_release);
         // An agent of an earlier release cannot say that its fence has closed.
         let bears_stall = |node: &usize| {
-            self.world.machines[*node].running_release() == Some(Release::Current)
+            self.world.machines[*node].running_release() >= Some(Release::Fourth)
                 && !restarted_nodes.contains(node)
         };
         let is_healthy = |node: &usize| {
@@ -581,6 +727,7 @@ impl History {
                 && !std::mem::replace(&mut self.world.machines[node].is_deselected, true)
             {
                 self.record_damage(Event::Upgrade(node, Release::Current));
+                self.record_disturbance(Disturbance::OneFailover);
                 self.world.machines[node].terminate_agent(true, &mut self.world.network);
                 deselected.push(node);
                 left -= 1;
@@ -592,6 +739,8 @@ impl History {
 
     /// Ends all faults, and undoes what the operator has done to Nodes.
     fn recover(&mut self) {
+        self.record_disturbance(Disturbance::Harmless);
+
         let world = &mut self.world;
         world.log_event(&"recovery");
         // Only an agent that has not rebooted or run 0.1.0 can tell a restored leader that its
@@ -630,8 +779,8 @@ impl History {
     }
 
     fn lose_a_host(&mut self) {
+        self.begin_round();
         let host = self.world.find_host(0).expect("the cluster has recovered");
-        self.damage = Damage::default();
         self.record_damage(Event::PowerCut(host, FOREVER));
         self.world.log_event(&("loss", host));
         self.world.cut_power(host, FOREVER);
@@ -641,6 +790,7 @@ impl History {
             u64::try_from(self.world.controller.options.lease.as_millis()).expect("it is seconds");
         self.world
             .expect_within(2 * lease + 3_000, "a failover", World::hosts_all_ips);
+        self.world.expect_stranded_pods(0);
 
         for ordinal in 0..FloatingSet::REPLICAS {
             let pod = self.world.api.floating.pods.get(&ordinal);

@@ -36,6 +36,8 @@ pub enum NodeFault {
     ConntrackFull,
     /// Its health check finds that the IPs of the pool would not work there.
     PoolUnserved,
+    /// The gateway of its default route does not answer.
+    GatewayLost,
 }
 
 /// An older agent is this build's engine, with only the fields that its release knew.
@@ -44,6 +46,9 @@ pub enum Release {
     First,
     Second,
     Third,
+    Fourth,
+    /// The last release. It knows no extensions of reports and orders.
+    Fifth,
     #[default]
     Current,
 }
@@ -55,7 +60,7 @@ pub enum FloatingLease {
     Long,
     /// With an explicit `--restart-lease`.
     LongExceptRestarts,
-    /// With `--floating-lease=short`. An agent of 0.5.0 requests the same.
+    /// With `--floating-lease=short`.
     Short,
 }
 
@@ -305,7 +310,7 @@ impl Machine {
                 (id, StreamOutput::Welcome(mut welcome)) => {
                     welcome.hand_over_max = self
                         .hand_over_max
-                        .filter(|_| self.running_release() == Some(Release::Current))
+                        .filter(|_| self.running_release() >= Some(Release::Fourth))
                         .unwrap_or(welcome.hand_over_max);
                     self.stream
                         .replace(id)
@@ -314,7 +319,9 @@ impl Machine {
                     return Some(Stimulus::Welcome(welcome));
                 }
                 (_, StreamOutput::Order(order)) => {
-                    self.process.as_mut()?.extend_next_order(extension);
+                    if self.last_release == Release::Current {
+                        self.process.as_mut()?.extend_next_order(extension);
+                    }
                     return Some(Stimulus::Order(order));
                 }
                 (id, end @ (StreamOutput::Refuse(_) | StreamOutput::Close)) => {
@@ -341,7 +348,7 @@ impl Machine {
             return;
         };
         if let Stimulus::Order(order) = &mut stimulus
-            && release < Release::Current
+            && release <= Release::Third
         {
             order
                 .hand_overs
@@ -358,14 +365,12 @@ impl Machine {
         for effect in effects {
             match effect {
                 Effect::Heartbeat(mut report) => {
-                    let extension = extensions.next().expect("each heartbeat has one");
-                    if let Some(health) = &mut report.health
-                        && self.has_fault(NodeFault::PoolUnserved)
-                    {
-                        health
-                            .unserved_pools
-                            .insert("lan".into(), "its link has no carrier".into());
-                    }
+                    let extension = extensions.next().filter(|_| release == Release::Current);
+                    let extension = extension.unwrap_or_default();
+                    report
+                        .health
+                        .iter_mut()
+                        .for_each(|health| self.report_faults(health));
                     remove_newer_fields(&mut report, release);
                     self.tamper.iter().for_each(|tamper| tamper(&mut report));
                     network.send_request(
@@ -396,11 +401,28 @@ impl Machine {
             }
         }
     }
+
+    fn report_faults(&self, health: &mut v1::NodeHealth) {
+        if self.has_fault(NodeFault::PoolUnserved) {
+            let why = "its link has no carrier";
+            health.unserved_pools.insert("lan".into(), why.into());
+        }
+
+        let is_lost = self.has_fault(NodeFault::GatewayLost);
+        let why = if is_lost {
+            "the gateway does not answer"
+        } else {
+            ""
+        };
+        health.gateway_faults.insert("lan".into(), why.into());
+    }
 }
 
 fn remove_newer_fields(report: &mut v1::NodeReport, release: Release) {
-    if release <= Release::Third {
+    if release <= Release::Fourth {
         report.floating_digest = None;
+    }
+    if release <= Release::Third {
         report.carried.iter_mut().for_each(|it| {
             it.is_released = false;
             it.kept_shared_block = 0;

@@ -1,41 +1,48 @@
-//! Planned moves of an IP that has connections on shared ports. The checker finds any that reaches
-//! another Pod.
+//! Planned moves and failovers of an IP that has UDP flows on shared ports. The checker finds any
+//! port that could go to another Pod, also beyond the manual's promise.
 
 use crate::api::egress_ip;
+use crate::controller::ControllerFault;
 use crate::machine::{NodeFault, Release};
 use crate::network::Stream;
+use crate::ports::Server;
 use crate::scenarios::start;
 use crate::world::World;
 
-const HOLDER: usize = 2;
-const NEXT: usize = 0;
+pub const HOLDER: usize = 2;
+pub const NEXT: usize = 0;
 
 /// Returns the cluster, and the shared ports of its first IP.
-fn start_with_connections(nodes: usize) -> (World, u32) {
-    let mut world = start(nodes, Release::Current);
-    let usage = world
-        .checker
-        .ports
-        .get_mut(&egress_ip(0))
-        .expect("it has connections");
-    usage.broken = 0;
+pub fn start_with_flows(nodes: usize, release: Release) -> (World, u32) {
+    let mut world = start(nodes, release);
+    world.restart_flows();
+    world.run_for(1);
 
-    let block = usage.shared_block();
+    let block = world.read_server().shared_block();
     (world, block)
 }
 
 impl World {
-    /// Returns whether connections broke, and the shared ports afterwards.
+    pub fn read_server(&self) -> &Server {
+        &self.checker.ports.servers[&egress_ip(0)]
+    }
+
+    /// Ends the flows that are lost. There are two sets, so a second failover reuses their ports.
+    pub fn restart_flows(&mut self) {
+        self.checker.ports.start_flows(egress_ip(0));
+    }
+
+    /// Returns whether flows were lost, and the shared ports afterwards.
     #[track_caller]
-    fn finish_move(&mut self, next: usize, millis: u64) -> (bool, u32) {
+    pub fn finish_move(&mut self, next: usize, millis: u64) -> (bool, u32) {
         self.expect_within(millis, "the move", |it| it.find_host(0) == Some(next));
         self.run_for(1_000);
 
-        let usage = &self.checker.ports[&egress_ip(0)];
-        (usage.broken > 0, usage.shared_block())
+        let server = self.read_server();
+        (server.lost > 0, server.shared_block())
     }
 
-    fn is_passing(&self, node: usize) -> bool {
+    pub fn is_passing(&self, node: usize) -> bool {
         self.machines[node].passing_ips().contains(&egress_ip(0))
     }
 
@@ -50,7 +57,7 @@ impl World {
 
 #[test]
 fn a_move_keeps_the_connections_and_the_shared_ports() {
-    let (mut world, block) = start_with_connections(3);
+    let (mut world, block) = start_with_flows(3, Release::Current);
     world.pin_ip(0, NEXT);
 
     assert_eq!(world.finish_move(NEXT, 1_000), (false, block));
@@ -62,7 +69,7 @@ fn a_hand_over_outlasts_a_broken_stream_at_either_end() {
         (NEXT, NodeFault::CutFromLeader),
         (HOLDER, NodeFault::CutToLeader),
     ] {
-        let (mut world, block) = start_with_connections(3);
+        let (mut world, block) = start_with_flows(3, Release::Current);
         world.begin_slow_move(900);
 
         world.add_fault(node, fault, 1_500);
@@ -81,7 +88,7 @@ fn a_hand_over_outlasts_a_broken_stream_at_either_end() {
 #[test]
 fn a_hand_over_outlasts_its_leader() {
     for delay in (0..1_200).step_by(60) {
-        let (mut world, block) = start_with_connections(3);
+        let (mut world, block) = start_with_flows(3, Release::Current);
         world.begin_slow_move(900);
 
         world.run_for(delay);
@@ -102,7 +109,7 @@ fn after_a_partial_hand_over_the_next_node_uses_the_other_shared_ports() {
         |it| it.add_fault(NEXT, NodeFault::ConntrackFull, 10_000),
     ];
     for cause in causes {
-        let (mut world, block) = start_with_connections(3);
+        let (mut world, block) = start_with_flows(3, Release::Current);
         cause(&mut world);
         world.change_leader();
         world.run_for(5_000);
@@ -113,6 +120,7 @@ fn after_a_partial_hand_over_the_next_node_uses_the_other_shared_ports() {
         assert_eq!(world.finish_move(NEXT, 1_000), (true, block ^ 1));
 
         // The next failover returns to the first ports.
+        world.restart_flows();
         world.cut_power(NEXT, 60_000);
         world.expect_within(6_000, "a failover", World::hosts_all_ips);
     }
@@ -120,7 +128,7 @@ fn after_a_partial_hand_over_the_next_node_uses_the_other_shared_ports() {
 
 #[test]
 fn a_holder_of_the_third_release_hands_its_connections_over() {
-    let (mut world, block) = start_with_connections(3);
+    let (mut world, block) = start_with_flows(3, Release::Current);
     world.machines[HOLDER].release = Release::Third;
     world.machines[HOLDER].terminate_agent(true, &mut world.network);
     world.run_for(8_000);
@@ -132,7 +140,7 @@ fn a_holder_of_the_third_release_hands_its_connections_over() {
 #[test]
 fn a_slow_release_costs_no_lease_and_within_its_limit_no_connection() {
     for (stall, is_lost) in [(4_000, false), (9_000, false), (60_000, true)] {
-        let (mut world, block) = start_with_connections(3);
+        let (mut world, block) = start_with_flows(3, Release::Current);
         world.checker.healthy = (0..3).collect();
 
         world.begin_slow_move(stall);
@@ -152,7 +160,7 @@ fn a_slow_release_costs_no_lease_and_within_its_limit_no_connection() {
 
 #[test]
 fn the_late_report_of_a_release_still_counts() {
-    let (mut world, _) = start_with_connections(3);
+    let (mut world, _) = start_with_flows(3, Release::Current);
     world.machines[HOLDER].tamper = Some(|report| {
         report
             .carried
@@ -171,7 +179,7 @@ fn the_late_report_of_a_release_still_counts() {
 #[test]
 fn an_ip_stays_on_its_holder_until_the_next_node_answers() {
     for (nodes, next) in [(3, 0), (40, 38)] {
-        let (mut world, block) = start_with_connections(nodes);
+        let (mut world, block) = start_with_flows(nodes, Release::Current);
         world.add_fault(next, NodeFault::Paused, 2_000);
         world.pin_ip(0, next);
 
@@ -185,7 +193,7 @@ fn an_ip_stays_on_its_holder_until_the_next_node_answers() {
 
 #[test]
 fn a_move_that_comes_back_interrupts_nothing() {
-    let (mut world, block) = start_with_connections(3);
+    let (mut world, block) = start_with_flows(3, Release::Current);
     world.cut_power(NEXT, 60_000);
     world.pin_ip(0, NEXT);
     world.run_for(1_000);
@@ -200,7 +208,7 @@ fn a_move_that_comes_back_interrupts_nothing() {
 
 #[test]
 fn the_ports_of_a_host_count_even_if_the_ip_has_moved_on_before_its_report() {
-    let (mut world, block) = start_with_connections(3);
+    let (mut world, block) = start_with_flows(3, Release::Current);
     world
         .machines
         .iter_mut()
@@ -211,8 +219,9 @@ fn the_ports_of_a_host_count_even_if_the_ip_has_moved_on_before_its_report() {
     world.begin_slow_move(900);
     world.add_fault(NEXT, NodeFault::CutToLeader, 2_000);
     world.run_for(1_200);
-    assert_eq!(world.checker.ports[&egress_ip(0)].shared_block(), block ^ 1);
+    assert_eq!(world.read_server().shared_block(), block ^ 1);
 
+    world.restart_flows();
     world.pin_ip(0, 1);
     assert_eq!(world.finish_move(1, 4_000), (true, block));
 }
@@ -221,13 +230,14 @@ fn the_ports_of_a_host_count_even_if_the_ip_has_moved_on_before_its_report() {
 fn a_new_leader_learns_the_ports_of_a_restarting_host_from_late_agents() {
     // A leader's guess is right for one of the two halves.
     for has_switched in [false, true] {
-        let (mut world, _) = start_with_connections(3);
+        let (mut world, _) = start_with_flows(3, Release::Current);
         if has_switched {
             world.cut_power(HOLDER, 8_000);
             world.run_for(25_000);
+            world.restart_flows();
         }
         let host = world.find_host(0).expect("it is hosted");
-        let block = world.checker.ports[&egress_ip(0)].shared_block();
+        let block = world.read_server().shared_block();
 
         world.machines[host].is_deselected = true;
         world.machines[host].terminate_agent(true, &mut world.network);
@@ -237,16 +247,17 @@ fn a_new_leader_learns_the_ports_of_a_restarting_host_from_late_agents() {
         world.run_for(30_000);
 
         assert!(world.hosts_all_ips());
-        assert_eq!(world.checker.ports[&egress_ip(0)].shared_block(), block ^ 1);
+        assert_eq!(world.read_server().shared_block(), block ^ 1);
     }
 }
 
 #[test]
 fn a_stalled_former_host_does_not_mislead_a_new_leader_about_the_ports() {
-    let (mut world, block) = start_with_connections(3);
+    let (mut world, block) = start_with_flows(3, Release::Current);
     world.begin_slow_move(60_000);
     world.expect_within(11_500, "the move", |it| it.is_passing(NEXT));
     world.run_for(1_000);
+    world.restart_flows();
     world.change_leader();
     world.run_for(1_500);
 
@@ -255,19 +266,20 @@ fn a_stalled_former_host_does_not_mislead_a_new_leader_about_the_ports() {
     world.expect_within(20_000, "the failover", |it| it.is_passing(1));
     world.run_for(1_000);
 
-    assert_eq!(world.checker.ports[&egress_ip(0)].shared_block(), block);
+    assert_eq!(world.read_server().shared_block(), block);
 }
 
 #[test]
 fn the_report_of_a_host_outranks_stale_routes_at_a_new_leader() {
     const STALE: usize = 1;
     const DEAD: usize = 3;
-    let (mut world, block) = start_with_connections(4);
+    let (mut world, block) = start_with_flows(4, Release::Current);
     world.add_fault(STALE, NodeFault::StalledDataPlane, 12_000);
     world.cut_power(DEAD, 60_000);
     world.pin_ip(0, NEXT);
     world.expect_within(6_000, "the failover", |it| it.is_passing(NEXT));
     world.run_for(1_000);
+    world.restart_flows();
 
     // The leader hears the stale routes first, and still waits for an agent when the host leaves.
     world.add_fault(NEXT, NodeFault::CutToLeader, 1_000);
@@ -281,15 +293,16 @@ fn the_report_of_a_host_outranks_stale_routes_at_a_new_leader() {
     world.run_for(30_000);
 
     assert!(world.hosts_all_ips());
-    assert_eq!(world.checker.ports[&egress_ip(0)].shared_block(), block);
+    assert_eq!(world.read_server().shared_block(), block);
 }
 
 #[test]
 fn a_stalled_former_host_that_gets_the_ip_back_does_not_mislead_a_new_leader() {
-    let (mut world, block) = start_with_connections(3);
+    let (mut world, block) = start_with_flows(3, Release::Current);
     world.begin_slow_move(60_000);
     world.expect_within(11_500, "the move", |it| it.is_passing(NEXT));
     world.run_for(1_000);
+    world.restart_flows();
 
     world.cut_power(NEXT, 60_000);
     world.pin_ip(0, HOLDER);
@@ -301,37 +314,59 @@ fn a_stalled_former_host_that_gets_the_ip_back_does_not_mislead_a_new_leader() {
     world.pin_ip(0, 1);
     world.expect_within(20_000, "the move", |it| it.is_passing(1));
     world.run_for(1_000);
-    assert_eq!(world.checker.ports[&egress_ip(0)].shared_block(), block);
+    assert_eq!(world.read_server().shared_block(), block);
 }
 
-/// Pins a limit that docs/reference/egress-gateway.md states, and that the checker allows.
-#[test]
-fn one_failover_reuses_ports_only_if_no_leader_has_heard_of_their_host() {
-    for is_heard in [true, false] {
-        let (mut world, _) = start_with_connections(3);
-        if !is_heard {
-            world.machines[NEXT].tamper = Some(|report| {
-                report
-                    .carried
-                    .iter_mut()
-                    .for_each(|carried| carried.realised = false);
-            });
-        }
-        world.cut_power(HOLDER, 60_000);
-        world.pin_ip(0, NEXT);
-        world.expect_within(6_000, "the failover", |it| it.is_passing(NEXT));
-        world.run_for(300);
-
-        world.cut_power(NEXT, 60_000);
-        world.expect_within(20_000, "the next failover", |it| it.is_passing(1));
-        world.run_for(1_000);
-
-        let usage = &world.checker.ports[&egress_ip(0)];
-        assert_eq!(
-            (usage.exempted.is_empty(), usage.exempted_reuses == 0),
-            (is_heard, is_heard)
-        );
+/// Fails over to `NEXT`, and loses that Node 300 ms later. Only its own flows count.
+fn fail_over_twice(is_reported: bool) {
+    let (mut world, _) = start_with_flows(3, Release::Current);
+    if !is_reported {
+        world.machines[NEXT].tamper = Some(|report| {
+            report
+                .carried
+                .iter_mut()
+                .for_each(|carried| carried.realised = false);
+        });
     }
+    world.cut_power(HOLDER, 60_000);
+    world.pin_ip(0, NEXT);
+    world.expect_within(6_000, "the failover", |it| it.is_passing(NEXT));
+    world.run_for(300);
+    world.restart_flows();
+
+    world.cut_power(NEXT, 60_000);
+    world.expect_within(20_000, "the next failover", |it| it.is_passing(1));
+    world.run_for(1_000);
+    assert!(world.read_server().lost > 0);
+}
+
+#[test]
+fn the_flows_of_a_brief_host_keep_their_ports() {
+    fail_over_twice(true);
+}
+
+/// Why the manual counts a failure that follows another at once as a second failover.
+#[test]
+#[should_panic = "which are for another"]
+fn the_flows_of_a_host_that_fails_before_its_report_do_not() {
+    fail_over_twice(false);
+}
+
+/// The next leader has the Node's report from before the release, and repeats the assignment.
+#[test]
+fn a_node_that_gets_a_released_ip_straight_back_uses_the_other_ports() {
+    let (mut world, block) = start_with_flows(3, Release::Current);
+    world.impair_controller(ControllerFault::DisksFull, 5_000);
+    for node in 0..3 {
+        world.add_fault(node, NodeFault::StalledDataPlane, 4_000);
+    }
+    world.machines[HOLDER].tamper = Some(|report| report.trouble = "it fails".into());
+    world.expect_within(1_500, "the revocation", |it| !it.is_passing(HOLDER));
+
+    world.machines[HOLDER].tamper = None;
+    world.change_leader();
+    world.run_for(6_000);
+    assert_eq!(world.finish_move(HOLDER, 2_000), (true, block ^ 1));
 }
 
 /// The Node still has the rules of the IP's previous Egress, which a new assignment would revive.

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use holdfast_api::v1;
 use holdfast_egress::Hello;
 use holdfast_egress::engine::StreamOutput;
-use holdfast_statemachine::Name;
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -61,8 +60,6 @@ pub struct Network {
     pub datagrams: Vec<Datagram>,
     /// The term of the leader that the quorum follows, or will elect.
     pub term: u64,
-    /// The reports that the leader has read since the last check, each with its Node.
-    pub read_reports: Vec<(Name, v1::NodeReport)>,
     pub heartbeats: usize,
     pub routes_sent: usize,
     digest: DefaultHasher,
@@ -79,7 +76,6 @@ impl Network {
             streams: BTreeMap::new(),
             datagrams: Vec::new(),
             term: 1,
-            read_reports: Vec::new(),
             heartbeats: 0,
             routes_sent: 0,
             digest: DefaultHasher::new(),

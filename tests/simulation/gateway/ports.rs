@@ -1,197 +1,148 @@
-//! Opens connections on shared ports, and checks that no Pod gets a port for which the server still
-//! has another Pod.
+//! Opens UDP flows on shared ports, and checks the manual's promise: a flow's port goes to no other
+//! Pod in the flow's first failover, under one leader and with current agents.
 //!
-//! An IP has two sets of shared ports. So the port of a broken connection may return to use with
-//! the next change of host that loses connections or switches the set, and no sooner.
+//! Only the test can put a flow beyond that promise, with [`PortChecker::record_disturbance`].
+//! Nothing that the leader or an agent does or knows exempts one. A scenario records none, so it
+//! requires more than the promise.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::AddAssign;
 
-use holdfast_api::v1;
+use holdfast_api::gateway::is_in_block;
+use holdfast_statemachine::Name;
 
-use crate::machine::{Machine, Release};
+use crate::machine::Machine;
 
-/// How many connections each host of an IP gets.
-const CONNECTIONS_PER_HOST: usize = 2;
+/// How many flows each host of an IP gets.
+const FLOWS_PER_HOST: usize = 2;
+
+/// What something that the test does to the cluster means for the promise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disturbance {
+    /// It makes no IP lose its flows.
+    Harmless = 0,
+    /// It can make an IP lose them once.
+    OneFailover = 1,
+    /// It can do so twice, or it changes the leader, starts an old agent, or replaces an Egress.
+    BeyondPromise = 2,
+}
+
+/// The changes of host that have lost flows, and those in which a flow had the promise.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Failovers {
+    pub all: usize,
+    pub checked: usize,
+}
+
+impl AddAssign for Failovers {
+    fn add_assign(&mut self, other: Failovers) {
+        self.all += other.all;
+        self.checked += other.checked;
+    }
+}
+
+struct Flow {
+    source: SocketAddr,
+    pod: IpAddr,
+    /// The sum of the disturbances whose effects had ended when it was opened.
+    settled: u32,
+    is_lost: bool,
+}
 
 /// The server's view of one egress IP.
 #[derive(Default)]
-pub struct PortUsage {
-    connections: Vec<Connection>,
-    /// The Node that last passed the IP, and its shared ports.
-    host: String,
-    block: u32,
-    evidence: Evidence,
+pub struct Server {
+    flows: Vec<Flow>,
+    /// The Node and the set of shared ports on which the last flows were opened.
+    host: Option<(Name, u32)>,
+    /// How many flows a host has lacked.
+    pub lost: usize,
+}
+
+impl Server {
+    pub fn shared_block(&self) -> u32 {
+        self.host.as_ref().expect("the IP has flows").1
+    }
+}
+
+#[derive(Default)]
+pub struct PortChecker {
+    /// The IPs that have flows.
+    pub servers: BTreeMap<IpAddr, Server>,
+    pub failovers: Failovers,
+    /// The sum of all disturbances, and its value when the cluster last had recovered.
+    disturbances: u32,
+    settled: u32,
     opened: u32,
-    /// The connections that a host has lacked.
-    pub broken: usize,
-    /// The ports of the connections that fall under a limit in the manual, and are not checked.
-    pub exempted: Vec<SocketAddr>,
-    /// How often another Pod has got one of those ports.
-    pub exempted_reuses: usize,
 }
 
-/// What the leader has heard of the set in use.
-#[derive(Default, PartialEq)]
-enum Evidence {
-    /// Nothing since its election.
-    #[default]
-    Missing,
-    /// The host's report, or a first route that is current.
-    Current,
-    /// A stale route, or no report since the last switch or since an unreportable host.
-    Outdated,
-    /// The host's lease had expired, and its agent is too old to report which set it has kept.
-    Unreportable,
-}
+impl PortChecker {
+    /// From now on, each host of the IP gets flows. Servers stop sending to the lost ones.
+    pub fn start_flows(&mut self, ip: IpAddr) {
+        let server = self.servers.entry(ip).or_default();
+        server.flows.retain(|flow| !flow.is_lost);
+        server.lost = 0;
 
-struct Connection {
-    source: SocketAddr,
-    pod: IpAddr,
-    is_broken: bool,
-    failovers: u8,
-}
+        if let Some((node, _)) = &mut server.host {
+            *node = Name::default();
+        }
+    }
 
-impl PortUsage {
+    pub fn record_disturbance(&mut self, disturbance: Disturbance) {
+        self.disturbances += disturbance as u32;
+    }
+
+    /// Call when no disturbance can have any further effect.
+    pub fn record_recovery(&mut self) {
+        self.settled = self.disturbances;
+
+        let ips: Vec<IpAddr> = self.servers.keys().copied().collect();
+        ips.into_iter().for_each(|ip| self.start_flows(ip));
+    }
+
     /// Call whenever the machine passes the IP. Returns a violation.
-    pub fn use_host(&mut self, machine: &Machine, ip: IpAddr) -> Option<String> {
+    pub fn check_host(&mut self, machine: &Machine, ip: IpAddr) -> Option<String> {
         let conntrack = &machine.boot.conntrack;
         let block = conntrack.shared_block(ip).filter(|block| *block != 0)?;
-        if uses_both_sets(machine, ip, block) {
-            let sources = self
-                .connections
-                .drain(..)
-                .map(|connection| connection.source);
-            self.exempted.extend(sources);
+        let server = self.servers.get_mut(&ip)?;
+        let has_promise = |flow: &Flow| self.disturbances - flow.settled <= 1;
 
-            // The leader takes the routed set for the one in use, and switches from that.
-            self.block = block ^ 1;
-            return None;
+        let mut newly_lost = Vec::new();
+        for flow in server.flows.iter_mut().filter(|flow| !flow.is_lost) {
+            flow.is_lost = conntrack.find_pod(flow.source) != Some(flow.pod);
+            newly_lost.extend(flow.is_lost.then(|| has_promise(flow)));
         }
+        server.lost += newly_lost.len();
+        self.failovers.all += usize::from(!newly_lost.is_empty());
+        self.failovers.checked += usize::from(newly_lost.contains(&true));
 
-        let broken_before = self.broken;
-        for it in self
-            .connections
-            .iter_mut()
-            .filter(|it| !it.is_broken && conntrack.find_pod(it.source) != Some(it.pod))
-        {
-            it.is_broken = true;
-            self.broken += 1;
-        }
-        // Without current evidence the leader may choose the same set, as the manual says.
-        if !self.is_known_to_leader() && self.broken > broken_before && block == self.block {
-            let lost = self
-                .connections
-                .extract_if(.., |it| it.is_broken && it.failovers == 0);
-            self.exempted
-                .extend(lost.map(|connection| connection.source));
-        }
-        if self.broken > broken_before || block != self.block {
-            self.connections
-                .iter_mut()
-                .filter(|it| it.is_broken)
-                .for_each(|it| it.failovers += 1);
-            self.connections.retain(|it| it.failovers < 2);
-        } else if self.host == *machine.name {
-            return None;
+        // A busy Pod can get any port of the set that the host has no flow for.
+        server
+            .flows
+            .retain(|flow| !flow.is_lost || has_promise(flow));
+        let mut lost = server.flows.iter().filter(|flow| flow.is_lost);
+        if let Some(flow) = lost.find(|flow| is_in_block(flow.source.port(), block)) {
+            return Some(format!(
+                "{} may give a Pod the replies to {}, which are for another",
+                machine.name, flow.source
+            ));
         }
 
-        if block != self.block || self.evidence == Evidence::Unreportable {
-            self.evidence = Evidence::Outdated;
+        let host = Some((machine.name.clone(), block));
+        if server.host != host || !newly_lost.is_empty() {
+            server.host = host;
+            for _ in 0..FLOWS_PER_HOST {
+                self.opened += 1;
+                let pod = IpAddr::from(Ipv4Addr::from_bits(self.opened));
+                server.flows.push(Flow {
+                    source: conntrack.open_connection(pod, ip)?,
+                    pod,
+                    settled: self.settled,
+                    is_lost: false,
+                });
+            }
         }
-        self.host = machine.name.to_string();
-        self.block = block;
-        (0..CONNECTIONS_PER_HOST).find_map(|_| self.open_connection(machine, ip))
+        None
     }
-
-    /// Call when the machine passes the IP after its lease had expired.
-    pub fn record_resumption(&mut self, machine: &Machine) {
-        let conntrack = &machine.boot.conntrack;
-        let has_kept_connections = self
-            .connections
-            .iter()
-            .any(|kept| !kept.is_broken && conntrack.find_pod(kept.source) == Some(kept.pod));
-
-        if self.host == *machine.name
-            && has_kept_connections
-            && machine.last_release < Release::Current
-        {
-            self.evidence = Evidence::Unreportable;
-        }
-    }
-
-    pub fn record_election(&mut self) {
-        if self.evidence == Evidence::Current {
-            self.evidence = Evidence::Missing;
-        }
-    }
-
-    pub fn record_reported_host(&mut self, node: &str, hosted: &v1::CarriedAddress) {
-        let is_conclusive =
-            hosted.kept_shared_block != 0 || self.evidence != Evidence::Unreportable;
-
-        if self.host == node && is_conclusive {
-            self.evidence = Evidence::Current;
-        }
-    }
-
-    pub fn record_reported_route(&mut self, route: &v1::PodRoute) {
-        // A route that waits for a Node names the set that this Node is to use.
-        let is_current = if route.realised {
-            route.shared_block == self.block
-        } else {
-            route.shared_block != self.block && route.egress_node != self.host
-        };
-
-        if self.evidence == Evidence::Missing && route.shared_block != 0 {
-            self.evidence = if is_current {
-                Evidence::Current
-            } else {
-                Evidence::Outdated
-            };
-        }
-    }
-
-    fn open_connection(&mut self, machine: &Machine, ip: IpAddr) -> Option<String> {
-        self.opened += 1;
-        let pod = IpAddr::from(Ipv4Addr::from_bits(self.opened));
-        let source = machine.boot.conntrack.open_connection(pod, ip)?;
-
-        self.exempted_reuses += usize::from(self.exempted.contains(&source));
-        let is_taken = self.connections.iter().any(|it| it.source == source);
-        self.connections.push(Connection {
-            source,
-            pod,
-            is_broken: false,
-            failovers: 0,
-        });
-        is_taken.then(|| {
-            format!(
-                "{} gives a Pod the replies to {source}, which are for another",
-                machine.name
-            )
-        })
-    }
-
-    pub fn is_known_to_leader(&self) -> bool {
-        self.evidence == Evidence::Current
-    }
-
-    pub fn shared_block(&self) -> u32 {
-        self.block
-    }
-}
-
-/// Whether an agent of 0.3.0 or earlier is routed to the other set than that of its connections, as
-/// after a lapsed lease. It cannot report that it has kept them. So no set is free for its
-/// successor, which the manual lists as a limit. Its rules count also after it has stopped.
-/// `old_agents` pins when this applies.
-fn uses_both_sets(machine: &Machine, ip: IpAddr, block: u32) -> bool {
-    let is_earlier = machine.last_release < Release::Current;
-    let mut routes = machine
-        .boot
-        .routes
-        .iter()
-        .filter(|it| *it.egress_node == *machine.name);
-
-    is_earlier && routes.any(|it| it.shared_block == block ^ 1 && it.source.parse() == Ok(ip))
 }

@@ -271,6 +271,49 @@ fn a_reinstalled_leader_waits_for_the_witnesses_that_its_ledger_lacks() {
     world.expect_within(15_000, "a failover", World::hosts_all_ips);
 }
 
+/// The import places the IPs on a Node without an agent. That is no first install, in which the
+/// agent is yet to come.
+#[test]
+fn a_reinstall_does_not_wait_for_an_agent_that_has_left() {
+    let mut world = start(5, Release::Current);
+    world.power_off(4..5);
+    world.reinstall();
+    world.expect_within(20_000, "a failover", World::hosts_all_ips);
+}
+
+#[test]
+fn the_status_shows_the_pods_that_a_failover_leaves_behind() {
+    // A new leader may hear of the routes before it has listed the Pods, and then sends none.
+    for listing in [None, Some(0), Some(3_000)] {
+        let mut world = start(4, Release::Current);
+        if let Some(millis) = listing {
+            world.add_fault(0, NodeFault::CutToLeader, 1_500);
+            world.change_leader();
+            world.impair_controller(ControllerFault::Listing, millis);
+            world.run_for(10_000);
+        }
+
+        world.add_fault(3, NodeFault::Down, FOREVER);
+        world.machines[3].kill_agent(&mut world.network);
+        world.expect_within(FAILOVER, "a failover", World::hosts_all_ips);
+        world.expect_stranded_pods(0);
+    }
+}
+
+#[test]
+fn ips_leave_a_node_without_a_gateway_unless_all_lack_one() {
+    for (nodes, stays) in [(3..4, false), (0..4, true)] {
+        let mut world = start(4, Release::Current);
+        nodes.for_each(|node| world.add_fault(node, NodeFault::GatewayLost, FOREVER));
+
+        world.run_for(7_000);
+        assert_eq!(world.machines[3].passing_ips().len(), 3);
+        world.run_for(4_000);
+        assert_eq!(world.machines[3].passing_ips().is_empty(), !stays);
+        assert!(world.hosts_all_ips());
+    }
+}
+
 #[test]
 fn a_restored_leader_that_no_agent_reaches_stays_in_doubt() {
     let mut world = start(4, Release::Current);

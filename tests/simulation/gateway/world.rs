@@ -83,20 +83,15 @@ impl World {
     /// Advances the time by up to 120 ms, and delivers all that has arrived by then.
     fn step(&mut self) {
         self.network.now = self.network.draw_time(100) + Duration::from_millis(20);
-        let previous_term = self.controller.serving_term();
         self.controller
             .advance_time(&mut self.api, &mut self.network);
         let term = self.controller.serving_term();
-        if term != previous_term {
-            self.checker.record_election(&self.machines);
-        }
 
         self.update_policy();
         self.machines
             .iter_mut()
             .for_each(|it| it.advance_time(term, &mut self.network));
         for round in 0..1_000 {
-            self.record_reports();
             self.record_policy_ip_hosts();
             if let Some(violation) = self.checker.find_violation(&self.machines) {
                 self.fail(&violation);
@@ -107,6 +102,9 @@ impl World {
                 &self.machines,
                 &mut self.network,
             );
+            if let Some(violation) = self.controller.violation.take() {
+                self.fail(&violation);
+            }
             self.deliver_datagrams();
             if self
                 .machines
@@ -140,27 +138,6 @@ impl World {
         }
     }
 
-    /// Shows the checker the reports that the leader has read.
-    fn record_reports(&mut self) {
-        for (node, report) in self.network.read_reports.drain(..) {
-            self.checker.record_reported_routes(&report);
-
-            // A delayed report from a Node that is lost comes after the choice of its successor.
-            let has_session = self
-                .controller
-                .ledger
-                .sessions()
-                .any(|(name, _)| *name == node);
-            let has_lease = self
-                .machines
-                .iter()
-                .any(|machine| machine.name == node && machine.boot.kernel.lease_left().is_some());
-            if has_session || has_lease {
-                self.checker.record_reported_ips(&node, &report);
-            }
-        }
-    }
-
     fn record_policy_ip_hosts(&mut self) {
         let hosts = self
             .machines
@@ -172,6 +149,7 @@ impl World {
     /// A Cilium policy may name a Node only after that Node has had the IP.
     fn update_policy(&mut self) {
         let can_write = self.controller.serving_term().is_some()
+            && self.controller.has_listed_pods()
             && ![ControllerFault::ApiDown, ControllerFault::ImportDelayed]
                 .into_iter()
                 .any(|it| self.controller.has_fault(it));
@@ -207,7 +185,7 @@ impl World {
             .machines
             .iter()
             .filter(|it| it.has_agent() && it.faults.is_empty());
-        // A dead Node stays Ready here.
+        // A dead Node stays Ready here. `expect_stranded_pods` requires the second status.
         let mut absent = self
             .machines
             .iter()
@@ -218,6 +196,14 @@ impl World {
             || running
                 .all(|it| has_route(it, &it.name) && has_route(&self.machines[host], &it.name));
         (is_routed && self.machines[host].has_agent() && is_shown).then_some(host)
+    }
+
+    /// Waits until the status says that the Pods of a Node without an agent cannot follow an IP.
+    #[track_caller]
+    pub fn expect_stranded_pods(&mut self, ip: u8) {
+        self.expect_within(10_000, "the status shows the stranded Pods", |world| {
+            world.find_host(ip).is_some() && world.api.shown_host(ip).is_none()
+        });
     }
 
     pub fn hosts_all_ips(&self) -> bool {
