@@ -13,6 +13,7 @@ pub mod metrics;
 pub mod nftables;
 pub mod objects;
 pub mod observer;
+pub mod pool;
 pub mod racks;
 pub mod replicas;
 pub mod route;

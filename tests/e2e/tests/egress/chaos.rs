@@ -12,7 +12,9 @@ use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::floating;
 use holdfast_e2e::lab::host::Host::{Outside, Pod};
-use holdfast_e2e::lab::host::{NODES, PARTNER, SECOND, SELECTED};
+use holdfast_e2e::lab::host::{MANY, NODES, PARTNER, SECOND, SELECTED, of_many};
+use holdfast_e2e::lab::objects::applied_to;
+use holdfast_e2e::lab::pool::{ConnectionPool, churn_connections, listen};
 use holdfast_e2e::lab::route::{Connection, Route, expect_sources, expect_usual_sources};
 use holdfast_e2e::lab::ticker::Ticker;
 use holdfast_e2e::lab::wait::until;
@@ -20,11 +22,13 @@ use holdfast_test_support::seed;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
+use serde_json::json;
 
 use crate::fabric::{expect_ready, suppress_arp};
 
 /// Two Pods with one block of ports would share several.
 const FLOWS_PER_FAMILY: usize = 100;
+const BUSY_NODE: u8 = 3;
 /// How long a server goes on sending to a silent client.
 const LATE_REPLIES: Duration = Duration::from_secs(10);
 
@@ -40,9 +44,17 @@ enum Fault {
     RecreatedPod,
     /// The Pod with a floating IP is deleted by force, perhaps on a Node that is cut off.
     MovedFloatingPod,
+    /// Alone, or together with a power cut of the Egress Node.
+    LeaderDeath,
+    LeaderDeathAndPowerCut,
+    /// The Egress gets so many Pods that each block is divided, and loses them again.
+    ScaleUp,
 }
 
-const FAULTS: [Fault; 13] = [
+const FAULTS: [Fault; 16] = [
+    Fault::LeaderDeath,
+    Fault::LeaderDeathAndPowerCut,
+    Fault::ScaleUp,
     Fault::MovedFloatingPod,
     Fault::MovedFloatingPod,
     Fault::Drain,
@@ -109,6 +121,8 @@ struct Run<'a> {
     datagrams: Ticker<Datagrams>,
     /// By the Node of their Pod.
     connections: BTreeMap<u8, Vec<Connection>>,
+    /// The connections of the busy Pod, most of which are on shared ports.
+    pools: Vec<ConnectionPool>,
     recreations: BTreeMap<u8, u8>,
     floating_node: u8,
 }
@@ -130,6 +144,15 @@ impl Run<'_> {
                 .map(Route::connect)
                 .collect(),
         );
+
+        if node == BUSY_NODE {
+            for address in PARTNER {
+                let server = listen(address);
+                churn_connections(pod, &server, 2_100);
+                self.pools.push(ConnectionPool::open(pod, &server, 100));
+            }
+            assert!(self.pools.iter().all(|pool| pool.count_shared() > 50));
+        }
 
         let tag = [node, self.recreations.get(&node).copied().unwrap_or(0)];
         let Datagrams { servers, flows, .. } = &mut *self.datagrams.state();
@@ -155,6 +178,9 @@ impl Run<'_> {
 
     fn stop_flows(&mut self, node: u8) {
         self.connections.remove(&node);
+        if node == BUSY_NODE {
+            self.pools.clear();
+        }
         self.datagrams
             .state()
             .flows
@@ -188,7 +214,13 @@ impl Run<'_> {
                     .replicas
                     .holdfast(&format!("unpin second --address {address}"));
             }
-            Fault::PowerCut => {
+            Fault::LeaderDeath => self.kill_leader(),
+            Fault::ScaleUp => self.scale_up(),
+            Fault::PowerCut | Fault::LeaderDeathAndPowerCut => {
+                if matches!(fault, Fault::LeaderDeathAndPowerCut) {
+                    self.kill_leader();
+                }
+
                 // The switch's port stays up, as a VM's does.
                 self.stop_flows(host);
                 self.lab.agent(host).power_off();
@@ -237,6 +269,47 @@ impl Run<'_> {
         }
     }
 
+    fn kill_leader(&mut self) {
+        let leader = self.lab.replicas.group.leader();
+        self.lab.replicas.kill(leader);
+    }
+
+    /// The new Pods send nothing, because the promise excepts their halves of the blocks. The other
+    /// Pods' connections keep their ports in those halves.
+    fn scale_up(&mut self) {
+        let objects = &self.lab.objects;
+        let select = |pods: &[String]| {
+            objects.patch(
+                Kind::Egress,
+                "second",
+                &json!({"spec": {"appliedTo": applied_to(pods)}}),
+            );
+        };
+        let usual: Vec<String> = SELECTED.iter().map(ToString::to_string).collect();
+        let added: Vec<String> = (1..=12).map(|number| format!("added{number}")).collect();
+
+        for (name, number) in added.iter().zip(1..) {
+            objects.create_pod(name, MANY, &[of_many(number)]);
+        }
+        select(&[&usual[..], &added].concat());
+        for name in &added {
+            let explain = || {
+                self.lab
+                    .replicas
+                    .holdfast(&format!("explain default/{name} --to {}", PARTNER[0]))
+            };
+            until("the Pod has a block", explain, |text| {
+                text.contains("SNAT to")
+            });
+        }
+
+        self.lab.replicas.holdfast("leader transfer");
+        added
+            .iter()
+            .for_each(|name| objects.delete(Kind::Pod, name));
+        select(&usual);
+    }
+
     fn check_recovery(&mut self) {
         self.lab.revive();
         self.lab.expect_working_links();
@@ -252,6 +325,8 @@ impl Run<'_> {
             connection.upload(300_000);
             connection.download(300_000);
         }
+        self.pools.iter().for_each(ConnectionPool::expect_all_alive);
+
         let now = Some(Instant::now());
         let find_stuck = || {
             self.datagrams
@@ -288,6 +363,7 @@ pub fn traffic_and_status_survive_random_faults(lab: &mut Lab) {
         random: StdRng::seed_from_u64(seed()),
         datagrams: Ticker::start(datagrams, Datagrams::exchange),
         connections: BTreeMap::new(),
+        pools: Vec::new(),
         recreations: BTreeMap::new(),
         floating_node: 1,
     };

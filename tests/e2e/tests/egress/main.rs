@@ -6,6 +6,7 @@
 
 mod addresses;
 mod bgp;
+mod busy_pods;
 mod bypass;
 mod chaos;
 mod cilium;
@@ -149,6 +150,10 @@ const NETWORKS: &[Case<Lab>] = &[
     case!(ports::a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover),
     case!(ports::idle_neighbours_do_not_limit_a_pods_connections),
     case!(ports::exhaustion_names_the_pod),
+    case!(busy_pods::one_keeps_all_through_a_failover),
+    case!(busy_pods::one_keeps_all_if_its_own_node_takes_the_ip),
+    case!(busy_pods::two_keep_nearly_all_through_a_failover),
+    case!(busy_pods::one_keeps_22_000_connections_to_one_server),
     case!(parties::selected_pods_reach_a_vip_on_their_egress_node),
     case!(parties::a_host_port_on_that_vip_works_too),
     case!(parties::a_duplicate_is_reported_with_its_mac_address),

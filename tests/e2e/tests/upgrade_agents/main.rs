@@ -11,7 +11,8 @@ use holdfast_e2e::cluster::runtime::{GROUP, Runtime};
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::flows::Flows;
-use holdfast_e2e::lab::host::{Host, MAIN, MEMORY, NODES, SELECTED, V4};
+use holdfast_e2e::lab::host::{Host, MAIN, MEMORY, NODES, PARTNER, SELECTED, V4};
+use holdfast_e2e::lab::pool::{ConnectionPool, churn_connections, listen};
 use holdfast_e2e::lab::route::{Route, expect_sources};
 use holdfast_e2e::lab::{LEASE, Lab};
 use holdfast_e2e::lan::{self, Case, Suite};
@@ -174,12 +175,31 @@ fn the_first_release_works_in_every_mix(lab: &mut Lab) {
     an_old_agent_drops_the_traffic_of_pods_with_destinations(lab);
 }
 
+/// Opens connections beyond the blocks of a Pod on the Egress Node, and of one elsewhere.
+fn open_shared_connections(release: Release) -> Vec<ConnectionPool> {
+    // Shared ports came with 0.3.0.
+    let pods = if release.version < 3 {
+        &[]
+    } else {
+        &SELECTED[..2]
+    };
+    let open = |pod: &Host| {
+        let server = listen(PARTNER[0]);
+        churn_connections(*pod, &server, 2_100);
+        let pool = ConnectionPool::open(*pod, &server, 100);
+        assert!(pool.count_shared() > 50);
+        pool
+    };
+    pods.iter().map(open).collect()
+}
+
 fn keep_and_fail_over_in_every_mix(lab: &mut Lab, release: Release) {
     found_with(lab, release);
     lab.main_egress_on(1);
     for (replicas, agents) in mixes(release) {
         let flows = Flows::to_partner(&SELECTED);
         let placed = lab.replicas.placements();
+        let pools = open_shared_connections(release);
         replace_replicas(lab, &replicas);
         // Each agent takes over the fence and the lease that its predecessor has left in the
         // kernel.
@@ -189,6 +209,7 @@ fn keep_and_fail_over_in_every_mix(lab: &mut Lab, release: Release) {
             expect_sources(&SELECTED, MAIN);
         }
         flows.expect_no_loss();
+        pools.iter().for_each(ConnectionPool::expect_all_alive);
         assert_eq!(lab.replicas.placements(), placed);
         drop(flows);
         if replicas != agents {
