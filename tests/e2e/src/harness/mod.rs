@@ -329,13 +329,17 @@ impl Harness {
                 .unwrap_or_default()
         });
 
+        let scope = match namespace {
+            "" => "--all-namespaces".to_owned(),
+            namespace => format!("--namespace={namespace}"),
+        };
         let answer = self.control_plane().kubectl(&[
             "auth",
             "can-i",
             verb,
             &format!("{resource}.{group}"),
             &format!("--subresource={subresource}"),
-            &format!("--namespace={namespace}"),
+            &scope,
             &format!("--as={user}"),
         ]);
         answer.code == 0
