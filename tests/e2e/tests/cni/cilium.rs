@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
+use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::Host::{Node, Outside};
 use holdfast_e2e::lab::host::{MAIN, V4, ip};
@@ -13,8 +14,8 @@ use holdfast_e2e::lab::wait::{until, until_within};
 use holdfast_e2e::manual::{Page, Terminal};
 use serde_json::json;
 
-use crate::network::{Cni, LEGACY_ROUTING, Network, Pod, START_TIMEOUT};
-use crate::site::{DB, NODES, Site};
+use crate::network::{Cni, LEGACY_ROUTING, NODES, Network, Pod, START_TIMEOUT};
+use crate::site::{DB, Site};
 
 const DNS_PORT: u16 = 53;
 /// A query for the address of `a.test`.
@@ -155,7 +156,7 @@ pub fn host_routing_is_never_green(site: &mut Site) {
     until_within(
         START_TIMEOUT,
         "the new Pod's gate gives the remedy",
-        || site.get("pod/db-0"),
+        || site.objects.get(Kind::Pod, "db-0"),
         |pod| {
             let gate = condition(pod, "holdfast.dev/floating-ip");
             pod["spec"]["nodeName"] == "node3" && denies(&gate, LEGACY_ROUTING)

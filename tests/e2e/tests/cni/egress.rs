@@ -6,10 +6,10 @@ use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::Host::{Node, Outside};
 use holdfast_e2e::lab::host::{MAIN, V4, V6};
 use holdfast_e2e::lab::route::{Connection, Route, expect_sources};
-use holdfast_e2e::lab::wait::until_within;
+use holdfast_e2e::lab::wait::{until, until_within};
 
-use crate::network::{Pod, START_TIMEOUT};
-use crate::site::{DB, NODES, Site};
+use crate::network::{NODES, Pod, START_TIMEOUT};
+use crate::site::{DB, Site};
 
 fn list_outbound(pods: &[Pod]) -> Vec<Route> {
     let hosts: Vec<_> = pods.iter().map(|pod| pod.host).collect();
@@ -79,6 +79,55 @@ pub fn a_restart_of_the_agents_loses_no_packet(site: &mut Site) {
     expect_alive(&connections);
 }
 
+/// Helm stops them together. The kubelets do so with a Node's shutdown too, but delete no Pod.
+pub fn the_leader_and_the_hosting_agent_stop_together(site: &mut Site) {
+    let routes = list_outbound(&site.await_pods("shop"));
+    let connections = connect_all(&routes);
+    let await_rollouts = || {
+        site.shell(
+            "kubectl -n holdfast rollout status statefulset/holdfast --timeout=5m
+            kubectl -n holdfast rollout status daemonset/holdfast-agent --timeout=5m",
+        )
+    };
+
+    for node in [1, 2] {
+        site.move_egress(node);
+        let flows = Flows::start(&routes, Flows::PAUSE);
+        flows.expect_answers();
+
+        site.shell(&format!(
+            "agent=$(kubectl -n holdfast get pods --field-selector=spec.nodeName=node{node} -o name | grep agent)
+            kubectl -n holdfast delete pod/{} $agent",
+            site.find_leader()
+        ));
+        await_rollouts();
+        flows.expect_no_loss();
+        assert!(
+            MAIN.iter()
+                .all(|it| Node(node).egress_addresses().contains(it))
+        );
+    }
+
+    // A restart lease would keep the IPs on the Node.
+    let leader = site.find_leader();
+    let pod = site.get(&format!("pod/{leader} --namespace=holdfast"));
+    let node = NODES
+        .into_iter()
+        .find(|it| pod["spec"]["nodeName"] == Node(*it).to_string());
+    let node = node.expect("it is scheduled");
+    site.move_egress(node);
+    site.cluster
+        .on(node.into(), "pkill -f '^[^ ]*holdfast (agent|serve)'")
+        .expect(0);
+    until(
+        "the IPs leave the Node",
+        || Node(node).egress_addresses(),
+        |hosted| !MAIN.iter().any(|it| hosted.contains(it)),
+    );
+    expect_alive(&connections);
+    await_rollouts();
+}
+
 pub fn it_fails_over_and_its_node_returns(site: &mut Site) {
     let db = site.place(DB, 3);
     site.move_egress(3);
@@ -104,6 +153,15 @@ pub fn it_fails_over_and_its_node_returns(site: &mut Site) {
     site.cluster.power_on(3);
     site.await_pod("db-0");
     site.await_nodes();
-    site.shell("kubectl -n holdfast wait --for=condition=Ready --timeout=5m pods -l app.kubernetes.io/name");
+    until_within(
+        START_TIMEOUT,
+        "the long lease of the previous boot has ended",
+        || {
+            DB.list_routes(Outside, &site.await_pod("db-0"))[V4]
+                .udp(1)
+                .is_ok()
+        },
+        |answers| *answers,
+    );
     assert_eq!(flows.all_sources(), BTreeSet::from(MAIN));
 }

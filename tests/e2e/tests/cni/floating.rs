@@ -9,8 +9,8 @@ use holdfast_e2e::lab::route::{PORT, Route};
 use holdfast_e2e::lab::wait::until;
 use serde_json::json;
 
-use crate::network::Pod;
-use crate::site::{DB, NODES, PEER, Site};
+use crate::network::{NODES, Pod};
+use crate::site::{DB, PEER, Site};
 
 /// See "Who sees which source" in `docs/floating-ips.md`.
 pub fn each_source_is_as_in_the_manuals_table(site: &mut Site) {

@@ -27,6 +27,10 @@ const TRAFFIC: &[Case<Site>] = &[
     case!(floating::no_service_leads_from_it_to_its_node),
     case!(egress::a_restart_of_the_agents_loses_no_packet),
 ];
+/// The CNI makes no difference here, so only one runs it.
+const STOPS: &[Case<Site>] = &[case!(
+    egress::the_leader_and_the_hosting_agent_stop_together
+)];
 const POLICIES: &[Case<Site>] = &[
     case!(policies::ingress_rules_give_one_verdict_for_both_ips_of_a_pod),
     case!(policies::egress_rules_apply_before_snat),
@@ -48,7 +52,7 @@ fn build_suite((name, cni): (&'static str, Cni)) -> Suite {
     let cases = match (name, cni) {
         (OWN_GATEWAY, _) => return Suite::new(name, PAGE),
         (HOST_ROUTING, _) => vec![BYPASS],
-        (_, Cni::Flannel) => vec![TRAFFIC, POWER_CUT],
+        (_, Cni::Flannel) => vec![TRAFFIC, STOPS, POWER_CUT],
         (_, Cni::Calico) => vec![TRAFFIC, POLICIES, POWER_CUT],
         (_, Cni::Cilium(_)) => vec![TRAFFIC, POLICIES, PROXY, POWER_CUT],
     };

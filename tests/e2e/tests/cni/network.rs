@@ -6,17 +6,19 @@ use std::time::Duration;
 
 use holdfast_e2e::cluster::nodes::Cluster;
 use holdfast_e2e::cluster::replicas::chart;
+use holdfast_e2e::harness::{Api, Kind};
 use holdfast_e2e::lab::host::{Dual, Host, ip};
-use holdfast_e2e::lab::objects::condition;
+use holdfast_e2e::lab::objects::{Objects, condition};
 use holdfast_e2e::lab::wait::until_within;
-use holdfast_e2e::lan::Fixture;
+use holdfast_e2e::lan::{Fixture, RUNTIME};
 use holdfast_e2e::tools::tool;
 use holdfast_test_support::{Ran, run};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
+pub const NODES: [u8; 3] = [1, 2, 3];
 /// Cilium compiles its programs when it starts, and three Nodes share this machine.
-pub const START_TIMEOUT: Duration = Duration::from_mins(8);
+pub const START_TIMEOUT: Duration = Duration::from_mins(12);
 
 const NO_KUBE_PROXY: &str = "kubeProxyReplacement=true";
 const BPF_MASQUERADE: &str = "bpf.masquerade=true";
@@ -87,8 +89,10 @@ pub struct Pod {
     pub addresses: Dual,
 }
 
+/// Each Node has a Pod `web-N`.
 pub struct Network {
     pub cluster: Cluster,
+    pub objects: Objects,
     pub cni: Cni,
     pub checkout: TempDir,
 }
@@ -99,8 +103,13 @@ impl Fixture for Network {
         let (_, cni) = *suite.expect("the LAN is of a suite");
         Host::Router.shell("../cluster/cni/outside");
 
+        let cluster = Cluster::without_nodes(directory);
         let mut network = Network {
-            cluster: Cluster::without_nodes(directory),
+            objects: Objects {
+                api: Api::new(RUNTIME.block_on(cluster.client())),
+                runtime: RUNTIME.handle().clone(),
+            },
+            cluster,
             cni,
             checkout: chart(),
         };
@@ -112,6 +121,12 @@ impl Fixture for Network {
 
         network.cluster = network.cluster.with_real_cni(cni.name());
         network.await_nodes();
+
+        // Cilium compiles more for its first Pod, which would use up Helm's time.
+        network
+            .cluster
+            .apply(&NODES.map(|node| build_pod("web", node)));
+        network.await_pods("web");
         network
     }
 }
@@ -129,7 +144,7 @@ impl Network {
         self.try_shell(script).expect(0).out
     }
 
-    /// An object by `KIND/NAME`, or null.
+    /// An object by `KIND/NAME`, or null. It runs kubectl, which is too slow for polling.
     #[track_caller]
     pub fn get(&self, object: &str) -> Value {
         let printed = self
@@ -222,8 +237,13 @@ impl Network {
         .expect("it is found")
     }
 
+    /// The Pods `APP-1` to `APP-3`.
+    pub fn await_pods(&self, app: &str) -> [Pod; 3] {
+        NODES.map(|node| self.await_pod(&format!("{app}-{node}")))
+    }
+
     fn find_pod(&self, name: &str) -> Option<Pod> {
-        let pod = self.get(&format!("pod/{name}"));
+        let pod = self.objects.get(Kind::Pod, name);
         let is_ready = condition(&pod, "Ready")["status"] == "True";
         if !is_ready || !pod["metadata"]["deletionTimestamp"].is_null() {
             return None;
@@ -282,4 +302,23 @@ fn link_host(name: &str, namespace: &Path) {
     let link = Path::new("/run/netns").join(name);
     drop(std::fs::remove_file(&link));
     std::os::unix::fs::symlink(namespace, link).expect("a link");
+}
+
+/// Its shell waits for input.
+pub fn build_pod_spec(node: u8) -> Value {
+    json!({
+        "nodeName": Host::Node(node).to_string(),
+        "terminationGracePeriodSeconds": 1,
+        "containers": [{"name": "shell", "image": "localhost/bash:1", "stdin": true}],
+    })
+}
+
+pub fn build_pod(app: &str, node: u8) -> Value {
+    let name = format!("{app}-{node}");
+    json!({
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": name, "labels": {"app": app, "name": name}},
+        "spec": build_pod_spec(node),
+    })
 }

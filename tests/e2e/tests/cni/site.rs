@@ -4,6 +4,7 @@ use std::ops::{Deref, DerefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 
+use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::host::Host::{self, Node, Outside};
 use holdfast_e2e::lab::host::{Dual, MAIN, V4, V6, of_pools};
 use holdfast_e2e::lab::objects::{POOLS, condition};
@@ -13,9 +14,7 @@ use holdfast_e2e::lan::{Case, Fixture};
 use holdfast_test_support::Ran;
 use serde_json::{Value, json};
 
-use crate::network::{Cni, Network, Pod};
-
-pub const NODES: [u8; 3] = [1, 2, 3];
+use crate::network::{Cni, NODES, Network, Pod, build_pod, build_pod_spec};
 
 /// A StatefulSet whose one Pod has floating IPs.
 #[derive(Clone, Copy)]
@@ -56,7 +55,7 @@ impl Floating {
     }
 }
 
-/// Each Node has a Pod `shop-N`, which the Egress `shop` selects, and a Pod `web-N`.
+/// Each Node has a Pod `shop-N` too, which the Egress `shop` selects.
 pub struct Site(Network);
 
 impl Deref for Site {
@@ -86,9 +85,7 @@ impl Fixture for Site {
             build_set(DB, 1),
             build_set(PEER, 2),
         ];
-        for node in NODES {
-            objects.extend(["shop", "web"].map(|app| build_pod(app, node)));
-        }
+        objects.extend(NODES.map(|node| build_pod("shop", node)));
         site.cluster.apply(&objects);
         site
     }
@@ -145,16 +142,11 @@ impl Site {
     }
 
     pub fn read_ready(&self) -> Value {
-        condition(&self.get("egress/shop"), "Ready")
+        condition(&self.objects.get(Kind::Egress, "shop"), "Ready")
     }
 
     pub fn read_hosted(&self, set: Floating) -> Value {
-        condition(&self.get(&format!("reservation/{}", set.name)), "Hosted")
-    }
-
-    /// The Pods `APP-1` to `APP-3`.
-    pub fn await_pods(&self, app: &str) -> [Pod; 3] {
-        NODES.map(|node| self.await_pod(&format!("{app}-{node}")))
+        condition(&self.objects.get(Kind::Reservation, set.name), "Hosted")
     }
 
     /// Rolls a StatefulSet's Pod to a Node, unless it is there. Returns once its readiness gate is
@@ -190,6 +182,18 @@ impl Site {
         for node in others {
             self.shell(&format!("holdfast undrain node{node} --kubernetes"));
         }
+    }
+
+    /// The name of the leader's Pod.
+    pub fn find_leader(&self) -> String {
+        let status = self
+            .try_shell("holdfast status --kubernetes -o json")
+            .expect(0)
+            .json();
+        status["items"][0]["leader"]
+            .as_str()
+            .expect("there is one")
+            .to_owned()
     }
 
     pub fn let_peers_see_floating_ips(&self) {
@@ -232,25 +236,6 @@ fn build_egress() -> Value {
         "kind": "Egress",
         "metadata": {"name": "shop"},
         "spec": {"appliedTo": {"podSelector": {"matchLabels": {"app": "shop"}}}, "externalIPPools": POOLS, "egressIPs": MAIN},
-    })
-}
-
-/// Its shell waits for input.
-fn build_pod_spec(node: u8) -> Value {
-    json!({
-        "nodeName": Node(node).to_string(),
-        "terminationGracePeriodSeconds": 1,
-        "containers": [{"name": "shell", "image": "localhost/bash:1", "stdin": true}],
-    })
-}
-
-fn build_pod(app: &str, node: u8) -> Value {
-    let name = format!("{app}-{node}");
-    json!({
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": {"name": name, "labels": {"app": app, "name": name}},
-        "spec": build_pod_spec(node),
     })
 }
 
