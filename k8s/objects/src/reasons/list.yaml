@@ -198,7 +198,9 @@ conditions:
     status: "False"
     reason: Unanswered
     meaning: New TCP connections leave, but none is answered. The condition is absent while no fault is measured.
-    remedy: Check the server, the firewalls on the way, and the route back to the egress IP.
+    remedy: >-
+      Check the server, the firewalls on the way, and the route back to the egress IP. A stateless firewall must admit replies
+      to the ports 1024 to 65535, unless the Egress has `holdfast.dev/source-ports: keep`.
   - condition: SpecWritten
     object: Egress
     status: "False"
