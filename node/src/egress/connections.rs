@@ -445,7 +445,13 @@ pub fn sweep_inbound(
             entry.connection.server.ip() == address && !plan.exits.contains_key(&address);
         !(goes_by_lan && entry.is_answered) || has_stale_source(&entry.connection)
     });
-    Entry::remove_all(netlink, &stale)
+    Entry::remove_all(netlink, &stale)?;
+
+    // A peer's packet may have clashed with one of those entries since they were listed.
+    if stale.is_empty() || plan.floating.peers.pods.is_empty() {
+        return Ok(());
+    }
+    Entry::remove_all(netlink, &Entry::list(netlink, has_stale_source)?)
 }
 
 /// The value for a connection's Pod, and its destination after DNAT.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_api::v1;
-use netlink_packet_route::link::LinkFlags;
 
 use super::plan::Plan;
 use crate::netlink::ip::Family;
@@ -61,9 +60,8 @@ impl Plan<'_> {
         let port = self.network.links.get(&guard.port?)?;
         let bridge = self.network.links.get(&guard.link)?;
 
-        // A promiscuous bridge also hands the frame to the Node, which routes it back.
-        let works = port.has_hairpin_mode || bridge.flags.contains(LinkFlags::Promisc);
-        (!works).then(|| {
+        // A promiscuous bridge is no substitute: newer kernels drop the NAT of the Node's copy.
+        (!port.has_hairpin_mode).then(|| {
             format!(
                 "a Pod cannot reach its own floating IP, because its port of the bridge {} has no hairpin \
                  mode: set hairpinMode to true in the CNI's configuration, and recreate the Pod",

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::netlink::conntrack::Connection;
+use crate::netlink::conntrack::{Connection, UDP};
 use crate::netlink::ip::Networks;
 
 #[derive(Clone, Default, PartialEq)]
@@ -32,8 +32,14 @@ impl FloatingPeers {
         let leads_to =
             |ranges: &Networks| ranges.contains(dialled) || ranges.contains(connection.server.ip());
 
+        // NAT changes a port only if it clashes with another entry, which was stale itself.
+        let has_other_port =
+            connection.protocol == UDP && connection.source.port() != connection.client.port();
+
         if let Some(own) = self.pods.get(&client).filter(|_| leads_to(&self.ranges)) {
-            source != *own
+            source != *own || has_other_port
+        } else if has_other_port && self.ranges.contains(client) && self.hosted.contains(&dialled) {
+            true
         } else if source == dialled {
             // Every Pod reaches its own floating IP from that IP.
             false

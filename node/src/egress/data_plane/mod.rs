@@ -95,6 +95,8 @@ pub struct DataPlane {
     /// Whether the kernel has reached the desired state. Any change by a later pass is then a
     /// repair.
     is_settled: bool,
+    /// Whether the last pass has removed a peer's IP. The rules drop its packets until the next.
+    has_removed_peer: bool,
     /// Whether the last pass got as far as writing the rules.
     has_rules: bool,
     last_flush: Option<Instant>,
@@ -167,6 +169,7 @@ impl DataPlane {
             orders: DesiredState::default(),
             leased: Leased::All,
             is_settled: false,
+            has_removed_peer: false,
             has_rules: false,
             last_flush: None,
             drops: Drops::default(),
@@ -403,6 +406,9 @@ impl DataPlane {
             || self.ties.is_searching(now)
         {
             self.schedule.advance_to(now + RESOLVE_TIMEOUT / 10);
+        }
+        if std::mem::take(&mut self.has_removed_peer) {
+            self.schedule.advance_to(now);
         }
         if let Some(due) = self.claims.advertiser.next_deadline(now) {
             self.schedule.advance_to(due);

@@ -250,6 +250,9 @@ impl DataPlane {
             self.failpoints.stop_if_set("unmapped");
         }
         self.install_addresses(&plan, &taken)?;
+        self.has_removed_peer = plan.held_ips().any(|address| {
+            !plan.exits.contains_key(&address) && plan.floating.peers.ranges.contains(address)
+        });
 
         if let Some(forwarder) = &mut self.forwarder {
             forwarder.sweep_connections(&self.netfilter, &plan, mtu)?;

@@ -99,10 +99,11 @@ impl Plan<'_> {
         rules.extend(floating::count_inbound());
         rules.extend(floating::translate_hairpins());
         // The kernel may choose an egress IP as the Node's own source, briefly or if it has no
-        // other.
+        // other. But a client of a floating IP may be a peer whose IP has just left this Node.
         rules.extend(self.node_ips().map(|own| {
             Rule::ip(Family::from_address(own))
                 .in_set(Source, "held")
+                .not_in_set(Field::OriginalDestination, floating::FLOATING_HERE)
                 .snat(own, None)
         }));
         rules.extend([Rule::any().jump("exempt"), Rule::any().jump(COUNT_SENT)]);

@@ -110,16 +110,15 @@ pub fn a_bridge_without_hairpin_mode_is_named(lab: &mut Lab) {
     start_ordinal(lab, home);
     expect_working(lab, home);
 
-    for remedy in [
-        "bridge link set dev pod1b hairpin",
-        "ip link set pods promisc",
-    ] {
-        list_inbound(home, home)[V4].expect_dropped();
-        expect_warning(lab, "hairpinMode", true, || ());
+    list_inbound(home, home)[V4].expect_dropped();
+    expect_warning(lab, "hairpinMode", true, || ());
 
-        lab.change(Node(1), &format!("{remedy} on"), &format!("{remedy} off"));
-        expect_inbound(home, home, FLOATING);
-        expect_warning(lab, "hairpinMode", false, || ());
-        lab.undo_last_change();
-    }
+    let set_hairpin = "bridge link set dev pod1b hairpin";
+    lab.change(
+        Node(1),
+        &format!("{set_hairpin} on"),
+        &format!("{set_hairpin} off"),
+    );
+    expect_inbound(home, home, FLOATING);
+    expect_warning(lab, "hairpinMode", false, || ());
 }
