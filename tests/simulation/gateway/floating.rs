@@ -261,24 +261,20 @@ fn a_restore_does_not_return_a_floating_ip_while_its_next_node_has_a_lease() {
 fn a_restored_placement_has_a_new_epoch() {
     let mut world = start_with_pod();
     let backup = world.controller.back_up();
+    let first_pod = world.api.floating.pods[&0].clone();
     world.start_floating_pod(0, NEXT);
     world.settle_floating_ips(3_000);
+    world.delete_floating_pod(0);
+    world.run_for(3_000);
 
-    // This makes it release the IP, which it would otherwise keep through the restore.
-    world.machines[NEXT].release = Release::Fourth;
-    world.machines[NEXT].terminate_agent(true, &mut world.network);
-    world.run_for(5_000);
-
+    // Kubernetes is restored too.
+    world.api.edit_floating_set().pods.insert(0, first_pod);
     world.change_leader();
     world.controller.restore(Some(backup), &world.network);
-    world.api.has_changed = true;
-    world.run_for(1);
-    world.impair_controller(ControllerFault::ImportDelayed, 30_000);
-    world.expect_within(29_000, "the backup's placement", |world| {
-        world.machines[HOST].passing_ips().contains(&floating_ip(0))
-    });
+    world.run_for(1_000);
 
-    world.settle_floating_ips(40_000);
+    world.settle_floating_ips(20_000);
+    assert!(world.machines[HOST].hosts_ip(floating_ip(0)));
 }
 
 /// Pins the checker's exemption for a Node whose agent is rolled back.

@@ -19,6 +19,7 @@ pub fn floating_ip(ordinal: u8) -> IpAddr {
     [192, 0, 2, ordinal + 8].into()
 }
 
+#[derive(Clone)]
 pub struct FloatingPod {
     pub name: Name,
     pub uid: Name,
