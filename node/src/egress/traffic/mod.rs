@@ -53,6 +53,8 @@ pub struct Targets {
     paths: BTreeMap<PathId, bool>,
     blocks: BTreeMap<IpAddr, Ranges<u32>>,
     hosted: BTreeSet<IpAddr>,
+    /// The hosted IPs whose Pods do not keep their ports.
+    confined: BTreeSet<IpAddr>,
     floating: BTreeSet<IpAddr>,
     /// The Node of each selected Pod, and its egress IP by destination.
     pods: BTreeMap<IpAddr, (String, Ranges<Option<IpAddr>>)>,
@@ -78,6 +80,7 @@ impl Targets {
             paths: plan.measured_paths(),
             blocks,
             hosted: plan.exits.keys().copied().collect(),
+            confined: plan.list_shared_blocks().into_keys().collect(),
             floating: plan
                 .mapped_floating_ips()
                 .map(|(address, _)| address)
@@ -364,7 +367,12 @@ impl Monitor {
             .nat_failures
             .1
             .is_some_and(|at| now < at + STALL_EXPIRY);
-        let exhausted = ports::find_exhausted(&connections, &targets.hosted, has_failures);
+        let exhausted = ports::find_exhausted(
+            &connections,
+            &targets.hosted,
+            &targets.confined,
+            has_failures,
+        );
         self.latest.report.exhausted = exhausted.into_iter().take(REPORTED_MAX).collect();
         self.last_audit = Some((now, now.elapsed()));
         self.has_new_connections = false;

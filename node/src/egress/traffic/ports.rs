@@ -64,10 +64,12 @@ pub fn find_full_blocks(
 
 /// The servers for which a hosted egress IP has used up its shared ports.
 ///
-/// TCP needs no evidence of NAT failures here, because its Pod's own Node may run out of ports first.
+/// `confined` has those of them whose NAT is confined to the shared ports. Their TCP needs no NAT
+/// failures as evidence, because its Pod's own Node may run out of ports first.
 pub fn find_exhausted(
     connections: &[Connection],
     hosted: &BTreeSet<IpAddr>,
+    confined: &BTreeSet<IpAddr>,
     has_nat_failures: bool,
 ) -> Vec<Exhaustion> {
     let whole = [SourcePorts::of(SHARED_BLOCK)];
@@ -86,7 +88,7 @@ pub fn find_exhausted(
             ..
         } = *connection;
         let blocks = match protocol {
-            TCP => &whole[..],
+            TCP if has_nat_failures || confined.contains(&source.ip()) => &whole[..],
             _ if has_nat_failures => &halves,
             _ => continue,
         };
@@ -130,4 +132,30 @@ pub fn find_crowded_placeholders(
         .filter(|it| is_placeholder(it))
         .map(|it| (it.source.ip(), it.server));
     cooling.filter(|key| used[key] >= CROWDED).collect()
+}
+
+#[test]
+fn tcp_exhausts_the_whole_shared_range_unless_its_pod_keeps_its_ports() {
+    let address = IpAddr::from([192, 0, 2, 1]);
+    let server = std::net::SocketAddr::from(([203, 0, 113, 1], 443));
+    let connection = |port| Connection {
+        protocol: TCP,
+        client: ([10, 0, 0, 1], port).into(),
+        original_destination: server,
+        source: (address, port).into(),
+        server,
+        timeout_seconds: 1,
+        tcp_state: 3,
+    };
+    let all: Vec<_> = (33_280..=u16::MAX).map(connection).collect();
+    let hosted = BTreeSet::from([address]);
+
+    for (count, confined, faults) in [
+        (22_000, &hosted, 0),
+        (26_000, &hosted, 1),
+        (26_000, &BTreeSet::new(), 0),
+    ] {
+        let found = find_exhausted(&all[..count], &hosted, confined, false);
+        assert_eq!(found.len(), faults, "{count} connections");
+    }
 }
