@@ -33,7 +33,7 @@ pub fn each_source_is_as_in_the_manuals_table(site: &mut Site) {
     }
 
     for client in plain.iter().chain(&selected).chain([&peer]) {
-        DB.expect_client(client.host, &db, site.find_source_between_pods(client));
+        DB.expect_client(client.host, &db, site.find_source_between_pods(client, &db));
     }
 
     DB.expect_client(db.host, &db, DB.addresses);
@@ -154,7 +154,11 @@ pub fn peers_see_each_others_floating_ips(site: &mut Site) {
         }
     }
 
-    DB.expect_client(client.host, &db, site.find_source_between_pods(&client));
+    DB.expect_client(
+        client.host,
+        &db,
+        site.find_source_between_pods(&client, &db),
+    );
 }
 
 /// Both send from one port to the same port, as SIP servers do.
@@ -188,7 +192,7 @@ pub fn it_follows_its_pod(site: &mut Site) {
         let db = site.place(DB, node);
         DB.expect_working(&db);
         for client in &clients {
-            DB.expect_client(client.host, &db, site.find_source_between_pods(client));
+            DB.expect_client(client.host, &db, site.find_source_between_pods(client, &db));
         }
 
         let hosts = NODES.map(|node| Node(node).egress_addresses().contains(&DB.addresses[V4]));

@@ -23,7 +23,7 @@ pub const START_TIMEOUT: Duration = Duration::from_mins(12);
 const NO_KUBE_PROXY: &str = "kubeProxyReplacement=true";
 const BPF_MASQUERADE: &str = "bpf.masquerade=true";
 pub const LEGACY_ROUTING: &str = "bpf.hostLegacyRouting=true";
-const NATIVE_ROUTING: &str = "routingMode=native,autoDirectNodeRoutes=true,\
+pub const NATIVE_ROUTING: &str = "routingMode=native,autoDirectNodeRoutes=true,\
     ipv4NativeRoutingCIDR=10.244.0.0/16,ipv6NativeRoutingCIDR=fd44::/48";
 /// Only Cilium's agents run, so its Pod ranges come from the Nodes and not from its operator.
 const AGENTS_ONLY: &str = "ipam.mode=kubernetes,ipv6.enabled=true,hubble.enabled=false,\
@@ -159,7 +159,9 @@ impl Network {
         self.shell(&format!(
             r#"kubectl create --dry-run=client --output=json -f {} |
                 jq 'select(.kind != "Deployment") |
-                    if .kind == "DaemonSet" then .spec.template.spec.nodeSelector = {{"no": "node"}} else . end' |
+                    if .kind == "DaemonSet" then
+                        .spec.template.spec |= {{nodeSelector: {{no: "node"}}, containers: [.containers[] | {{name, image, env}}]}}
+                    else . end' |
                 kubectl create -f -
             kubectl wait --for=condition=Established crds --all
             kubectl -n kube-system set env daemonset/calico-node --containers=calico-node \

@@ -14,7 +14,7 @@ use holdfast_e2e::lan::{Case, Fixture};
 use holdfast_test_support::Ran;
 use serde_json::{Value, json};
 
-use crate::network::{Cni, NODES, Network, Pod, build_pod, build_pod_spec};
+use crate::network::{Cni, NATIVE_ROUTING, NODES, Network, Pod, build_pod, build_pod_spec};
 
 /// A StatefulSet whose one Pod has floating IPs.
 #[derive(Clone, Copy)]
@@ -202,8 +202,12 @@ impl Site {
     }
 
     /// The source with which a Pod arrives at another Pod's floating IP.
-    pub fn find_source_between_pods(&self, client: &Pod) -> Dual {
-        if !self.has_cilium() {
+    pub fn find_source_between_pods(&self, client: &Pod, server: &Pod) -> Dual {
+        let passes_cilium_host = match self.cni {
+            Cni::Cilium(values) => client.node == server.node || !values.contains(&NATIVE_ROUTING),
+            Cni::Flannel | Cni::Calico => false,
+        };
+        if !passes_cilium_host {
             return client.addresses;
         }
 
