@@ -99,12 +99,13 @@ impl Plan<'_> {
         rules.extend(floating::count_inbound());
         rules.extend(floating::translate_hairpins());
         // The kernel may choose an egress IP as the Node's own source, briefly or if it has no
-        // other. But a client of a floating IP may be a peer whose IP has just left this Node.
-        rules.extend(self.node_ips().map(|own| {
-            Rule::ip(Family::from_address(own))
-                .in_set(Source, "held")
-                .not_in_set(Field::OriginalDestination, floating::FLOATING_HERE)
-                .snat(own, None)
+        // other. But a forwarded packet for a floating IP may be from a peer whose IP has just left.
+        rules.extend(self.node_ips().flat_map(|own| {
+            let from_held = Rule::ip(Family::from_address(own)).in_set(Source, "held");
+            let of_node = from_held.clone().iif(0);
+            let to_others =
+                from_held.not_in_set(Field::OriginalDestination, floating::FLOATING_HERE);
+            [of_node, to_others].map(|rule| rule.snat(own, None))
         }));
         rules.extend([Rule::any().jump("exempt"), Rule::any().jump(COUNT_SENT)]);
         rules.extend(for_both_families(|rule| rule.vmap(Source, "pod-snat")));
