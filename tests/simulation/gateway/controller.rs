@@ -465,7 +465,10 @@ impl Controller {
             machines,
         );
 
-        for (id, assignment) in leader.assigned.drain(..) {
+        // A later epoch is one that an agent has from the previous ledger.
+        let revision = self.ledger.tables().clock().revision;
+        let assigned = leader.assigned.drain(..);
+        for (id, assignment) in assigned.filter(|(_, it)| it.epoch <= revision) {
             let node = network
                 .streams
                 .get(&id)

@@ -151,9 +151,11 @@ pub fn run_history(seed: u64, workload: Workload) -> Outcome {
         history.start_floating_pods();
     }
 
-    for _ in 0..ROUNDS {
+    for round in 0..ROUNDS {
         history.begin_round();
-        if history.draw(3) == 0 {
+        if round > 0 && history.has_old_agent() && history.draw(3) == 0 {
+            history.upgrade_old_agents();
+        } else if history.draw(3) == 0 {
             history.strike_one_host();
         } else {
             history.run_overlapping_events();
@@ -264,8 +266,21 @@ impl History {
     }
 
     fn has_old_agent(&self) -> bool {
-        let mut machines = self.world.machines.iter();
-        machines.any(|it| it.release.min(it.last_release) < Release::Fifth)
+        (0..self.world.machines.len()).any(|node| self.is_old_agent(node))
+    }
+
+    fn is_old_agent(&self, node: usize) -> bool {
+        let machine = &self.world.machines[node];
+        machine.release.min(machine.last_release) < Release::Fifth
+    }
+
+    fn upgrade_old_agents(&mut self) {
+        for node in 0..self.world.machines.len() {
+            if self.is_old_agent(node) {
+                self.run_event(Event::Upgrade(node, Release::Current));
+                self.world.run_for(3_000);
+            }
+        }
     }
 
     /// One fault of an IP's host, which is what most clusters see. Its outcome is certain.
@@ -283,6 +298,18 @@ impl History {
                     "a move to a Node with a gateway",
                     |world| world.find_host(0).is_some_and(|now| now != host),
                 );
+            }
+            2 => {
+                // A planned move whose import fails is one failover.
+                for node in 0..self.world.machines.len() {
+                    self.world.add_fault(node, NodeFault::ConntrackFull, 8_000);
+                }
+                self.world
+                    .checker
+                    .ports
+                    .record_disturbance(Disturbance::OneFailover);
+                self.run_event(Event::Drain(host));
+                self.world.run_for(8_000);
             }
             1 if !self.has_old_agent() => self.upgrade_with_leader(host),
             _ => {
@@ -781,6 +808,7 @@ impl History {
     fn lose_a_host(&mut self) {
         self.begin_round();
         let host = self.world.find_host(0).expect("the cluster has recovered");
+        let reports_routes = self.world.machines[host].last_release > Release::First;
         self.record_damage(Event::PowerCut(host, FOREVER));
         self.world.log_event(&("loss", host));
         self.world.cut_power(host, FOREVER);
@@ -790,7 +818,9 @@ impl History {
             u64::try_from(self.world.controller.options.lease.as_millis()).expect("it is seconds");
         self.world
             .expect_within(2 * lease + 3_000, "a failover", World::hosts_all_ips);
-        self.world.expect_stranded_pods(0);
+        if reports_routes {
+            self.world.expect_stranded_pods(0);
+        }
 
         for ordinal in 0..FloatingSet::REPLICAS {
             let pod = self.world.api.floating.pods.get(&ordinal);

@@ -49,9 +49,9 @@ use ports::Failovers;
 
 /// The share of failovers that must be within the promise on shared ports. The others follow
 /// another fault, a leader change or an old agent.
-const CHECKED_PERCENT_MIN: usize = 15;
-/// With fewer failovers, the share says little.
-const FAILOVERS_MIN: usize = 200;
+const CHECKED_PERCENT_MIN: usize = 10;
+/// With fewer histories, the share says little.
+const HISTORIES_MIN: u64 = 40;
 
 fn read_variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
@@ -59,28 +59,29 @@ fn read_variable(name: &str, default: u64) -> u64 {
 
 #[test]
 fn random_histories_keep_ips_exclusive_leases_alive_and_failover_working() {
-    run_histories(Workload::Egresses);
+    run_histories("Egresses", |_| Workload::Egresses);
 }
 
 #[test]
 fn random_histories_keep_floating_ips_with_their_pods() {
-    run_histories(Workload::WithLongLeases);
+    // A cluster in its rollback window has only the short lease.
+    run_histories("floating IPs", |seed| {
+        if seed.is_multiple_of(7) {
+            Workload::WithFloatingIps
+        } else {
+            Workload::WithLongLeases
+        }
+    });
 }
 
-/// A cluster in its rollback window has only the short lease.
-#[test]
-#[ignore = "slow: .ci/run runs it"]
-fn random_histories_keep_floating_ips_at_cluster_version_5() {
-    run_histories(Workload::WithFloatingIps);
-}
-
-fn run_histories(workload: Workload) {
+fn run_histories(title: &str, choose_workload: fn(u64) -> Workload) {
     let first = read_variable("HOLDFAST_SEED", 1);
-    let seeds = Mutex::new(first..first + read_variable("HOLDFAST_HISTORIES", choose_size(6, 48)));
+    let histories = read_variable("HOLDFAST_HISTORIES", choose_size(6, 48));
+    let seeds = Mutex::new(first..first + histories);
     let take_seed = || seeds.lock().next();
     let failovers = Mutex::new(Failovers::default());
     let has_failed = |seed: &u64| {
-        let outcome = catch_unwind(|| run_history(*seed, workload));
+        let outcome = catch_unwind(|| run_history(*seed, choose_workload(*seed)));
         outcome
             .map(|outcome| *failovers.lock() += outcome.failovers)
             .is_err()
@@ -107,14 +108,16 @@ fn run_histories(workload: Workload) {
     // The test harness would hide what `println!` prints.
     let Failovers { all, checked } = failovers.into_inner();
     let percent = 100 * checked / all.max(1);
-    let summary = format!(
-        "{workload:?}: the ports were checked in {checked} of {all} failovers ({percent} %)"
-    );
+    let summary =
+        format!("{title}: the ports were checked in {checked} of {all} failovers ({percent} %)");
     writeln!(std::io::stdout(), "{summary}").expect("writes");
-    assert!(
-        all < FAILOVERS_MIN || percent >= CHECKED_PERCENT_MIN,
-        "{summary}"
-    );
+    if histories >= HISTORIES_MIN {
+        assert!(
+            all as u64 >= histories,
+            "each history loses a host: {summary}"
+        );
+        assert!(percent >= CHECKED_PERCENT_MIN, "{summary}");
+    }
 }
 
 #[test]

@@ -98,7 +98,9 @@ impl PortChecker {
         self.settled = self.disturbances;
 
         let ips: Vec<IpAddr> = self.servers.keys().copied().collect();
-        ips.into_iter().for_each(|ip| self.start_flows(ip));
+        for ip in ips {
+            self.start_flows(ip);
+        }
     }
 
     /// Call whenever the machine passes the IP. Returns a violation.
