@@ -140,13 +140,13 @@ pub fn find_libfaketime() -> Option<PathBuf> {
 
 /// Fails with a remedy for each prerequisite that is missing.
 pub fn check(prerequisites: &[Prerequisite]) -> Result<()> {
-    let remedies: String = prerequisites
+    let remedies: Vec<_> = prerequisites
         .iter()
         .filter(|it| !it.is_met())
-        .map(|missing| format!("\n  {}", missing.describe_remedy()))
+        .map(|missing| missing.describe_remedy())
         .collect();
     if !remedies.is_empty() {
-        bail!("prerequisites are missing:{remedies}");
+        bail!("prerequisites are missing:\n  {}", remedies.join("\n  "));
     }
     Ok(())
 }

@@ -103,15 +103,18 @@ impl Coordinator {
             is_pod_running: None,
         });
 
-        match stop.is_pod_running {
-            Some(true) => Some(Verdict::Shutdown),
-            Some(false) => Some(Verdict::Restart),
-            None if are_pods_listed && !is_pod_running(uid) => Some(Verdict::Restart),
-            None if now < stop.deadline => None,
-            None if are_pods_listed => Some(Verdict::Shutdown),
-            // If that is wrong, the IPs move when the restart lease ends.
-            None => Some(Verdict::Restart),
-        }
+        let is_running = match stop.is_pod_running {
+            Some(is_running) => is_running,
+            None if are_pods_listed && !is_pod_running(uid) => false,
+            None if now < stop.deadline => return None,
+            // Without a list, assume a restart. If that is wrong, the IPs move when its lease ends.
+            None => are_pods_listed,
+        };
+        Some(if is_running {
+            Verdict::Shutdown
+        } else {
+            Verdict::Restart
+        })
     }
 
     /// The Pods that the caller must read from the API server, each by its Node and its UID.

@@ -1,4 +1,4 @@
-//! Reads the DaemonSets and custom resources of a CNI, which may be installed in any Namespace.
+//! Reads the `DaemonSets` and custom resources of a CNI, which may be installed in any Namespace.
 
 use holdfast_k8s_client::{RequestError, with_timeout};
 use k8s_openapi::api::apps::v1::DaemonSet;

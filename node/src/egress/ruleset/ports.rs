@@ -76,7 +76,7 @@ impl Translation {
 
             match &split_block(own)[class] {
                 Some(own) if to_shared(rule.clone()).is_empty() => {
-                    rules.push(rule.snat(source, Some(own)))
+                    rules.push(rule.snat(source, Some(own)));
                 }
                 Some(own) if own.len() > 1 => {
                     let meter = format!("opened-{}-v", own.len());

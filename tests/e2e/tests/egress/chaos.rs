@@ -304,9 +304,9 @@ impl Run<'_> {
         }
 
         self.lab.replicas.holdfast("leader transfer");
-        added
-            .iter()
-            .for_each(|name| objects.delete(Kind::Pod, name));
+        for name in &added {
+            objects.delete(Kind::Pod, name);
+        }
         select(&usual);
     }
 
