@@ -121,7 +121,9 @@ pub fn row(arg: &Arg) -> [String; 4] {
     let default = match default.as_str() {
         "" if arg.is_required_set() => "required".to_owned(),
         "" => String::new(),
-        value if arg.is_require_equals_set() => format!("`{value}` if given without a value"),
+        value if arg.is_require_equals_set() && value != "false" => {
+            format!("`{value}` if given without a value")
+        }
         words if words.contains(' ') => words.to_owned(),
         value => code(value),
     };
