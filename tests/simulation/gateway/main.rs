@@ -49,7 +49,7 @@ use ports::Failovers;
 
 /// The share of failovers that must be within the promise on shared ports. The others follow
 /// another fault, a leader change or an old agent.
-const CHECKED_PERCENT_MIN: usize = 10;
+const CHECKED_PERCENT_MIN: usize = 20;
 /// With fewer histories, the share says little.
 const HISTORIES_MIN: u64 = 40;
 
