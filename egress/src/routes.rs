@@ -53,7 +53,7 @@ pub struct Routes {
     /// none.
     reported: HashSet<Name>,
     /// The Nodes that have sent this leader any report.
-    heard: HashSet<Name>,
+    known_agents: HashSet<Name>,
     /// The Nodes whose agents do not support destinations, the Pods of each Egress that are
     /// therefore blocked, and whether those have changed.
     old_agents: HashSet<Name>,
@@ -182,7 +182,8 @@ impl Routes {
     /// Adopts the routes that a Node has from a previous leader. They are used while the API server
     /// is unreachable.
     pub fn adopt_routes(&mut self, node: &Name, routes: Vec<v1::PodRoute>) {
-        let is_first_report = !self.heard.contains(node) && self.heard.insert(node.clone());
+        let is_first_report =
+            !self.known_agents.contains(node) && self.known_agents.insert(node.clone());
 
         for route in routes {
             let Ok(address) = route.address.parse::<IpAddr>() else {

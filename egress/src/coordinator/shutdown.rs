@@ -57,7 +57,7 @@ impl Coordinator {
             _ => agent.expect_stop(),
         }
 
-        let verdict = self.judge_stop(node, is_pod_running, now);
+        let verdict = self.classify_stop(node, is_pod_running, now);
         match verdict {
             Some(verdict) => info!(%node, ?verdict, "an agent stops"),
             None => report.last_lease_ms = None,
@@ -81,7 +81,7 @@ impl Coordinator {
     }
 
     /// `None` while evidence may still arrive.
-    fn judge_stop(
+    fn classify_stop(
         &mut self,
         node: &Name,
         is_pod_running: impl Fn(&str) -> bool,

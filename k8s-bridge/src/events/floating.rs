@@ -15,7 +15,8 @@ pub const UNSUPPORTED: &str = "holdfast.dev/floating-ip-pools changes no traffic
 pub struct FloatingState {
     /// Why the Pod's floating IPs do not work.
     pub hosting: Result<(), String>,
-    /// What keeps some clients from them. It may be intended, so it closes no readiness gate.
+    /// Faults that block some clients, such as a firewall. They may be intended, so they close no
+    /// readiness gate.
     pub warnings: BTreeSet<String>,
 }
 
