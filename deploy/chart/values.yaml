@@ -7,6 +7,8 @@ replicas: 3
 selfRepair: true
 # Upgrade even if that ends the Raft quorum. See docs/install.md#change-values.
 allowQuorumLoss: false
+# NAME:TAG, or a map with any of `repository`, `tag` and `pullPolicy`, as in `--set image.pullPolicy=Never`.
+# The pull policy applies to all of the chart's containers. See docs/install.md#customise-the-pods.
 image: docker.io/library/holdfast:0.6.0
 crds:
   # Install and upgrade Holdfast's CRDs. The chart never changes Antrea's, and never deletes a CRD.
@@ -34,8 +36,15 @@ roles: {}
 options: {}
 # envFrom of the replicas, such as `- secretRef: {name: archive}` for the AWS_* credentials of a backup archive
 envFrom: []
-# Resource requests and limits of the replicas. If set, they replace those in deploy/group/statefulset.yaml.
+# Resource requests and limits of the replicas and their init container. If set, they replace those in deploy/group/statefulset.yaml.
 resources: {}
+jobs:
+  # Resource requests and limits of the certificate Jobs and the CRD hook. If set, they replace those in deploy/group/certificates.yaml.
+  resources: {}
+# Labels for the Pods of the replicas and of all Jobs. Keys that a selector uses, such as app.kubernetes.io/name, are refused.
+podLabels: {}
+# Annotations for the Pods of the replicas and of all Jobs
+podAnnotations: {}
 # Pod spec fields for the replicas and certificate Jobs, such as nodeSelector. The agents inherit only imagePullSecrets.
 pod: {}
 # Issue certificates with cert-manager instead of the built-in Job and CronJob.
@@ -75,5 +84,18 @@ agent:
   # The container runtime's CNI plugin and configuration directories on the Nodes
   cniBinDir: /opt/cni/bin
   cniConfDir: /etc/cni/net.d
-  # Pod spec fields for the agents, such as nodeSelector
+  image:
+    # Always, IfNotPresent or Never. If empty, the agents use image.pullPolicy.
+    pullPolicy: ""
+  # Resource requests and limits of the agents. If set, they replace those in deploy/agent/daemonset.yaml, so include a CPU request.
+  resources: {}
+  # Labels for the agents' Pods. Keys that a selector uses are refused.
+  podLabels: {}
+  # Annotations for the agents' Pods
+  podAnnotations: {}
+  # The DaemonSet's update strategy, such as `rollingUpdate: {maxUnavailable: 10%}` or `type: OnDelete`. maxSurge must be 0.
+  # If empty, one agent restarts at a time. A faster rollout can stop most witnesses at once. If there is no leader just then,
+  # egress IPs stop until one is back, and none fails over until those agents are. See docs/operations/upgrade.md#speed-up-the-agents-rollout.
+  updateStrategy: {}
+  # Pod spec fields for the agents, such as nodeSelector. A list replaces the chart's list, so `containers` cannot patch the agent.
   pod: {}

@@ -167,6 +167,19 @@ fn package_chart(sh: &Shell, helm: &Path, repository: &str, work: &Path, out: &P
         chart.join("values.yaml"),
         values.replace(&line, &format!("\nimage: {repository}:{VERSION}\n")),
     )?;
+
+    // The chart reads this instead if a user sets `image` to a map.
+    let metadata = sh.read_file(chart.join("Chart.yaml"))?;
+    let annotation = format!(" defaultRepository: {REPOSITORY}\n");
+    ensure!(
+        metadata.contains(&annotation),
+        "deploy/chart/Chart.yaml: the annotation defaultRepository is not {REPOSITORY}"
+    );
+    sh.write_file(
+        chart.join("Chart.yaml"),
+        metadata.replace(&annotation, &format!(" defaultRepository: {repository}\n")),
+    )?;
+
     Ok(cmd!(
         sh,
         "{helm} package {chart} --version {VERSION} --app-version {VERSION} --destination {out}"

@@ -15,6 +15,9 @@ securityContext:
 initContainers:
   - name: init-volume
     image: {{ $replica.image | quote }}
+    {{- with $replica.imagePullPolicy }}
+    imagePullPolicy: {{ . }}
+    {{- end }}
     args: [init-volume, --data-dir=/var/lib/holdfast, --group={{ int $group }}]
     resources: {{ toJson $replica.resources }}
     securityContext:

@@ -49,7 +49,7 @@ Arguments: `root` (the chart context), and the specs of the `wanted` and the `li
 {{- end }}
 
 {{- /*
-Fails if applying the StatefulSet would end the quorum. Arguments: `root` (the chart context), and the `wanted` and the `live` StatefulSet.
+Fails if applying the StatefulSet would end the quorum. Arguments: `root` (the chart context), the `wanted` and the `live` StatefulSet, and the wanted `image`.
 
 The chart cannot see Raft's membership, only readiness: a ready replica is a member that knows a leader.
 One that was removed, or never added, is not ready.
@@ -88,7 +88,7 @@ One that was removed, or never added, is not ready.
 {{- /* The live template has the API server's defaults, so only checksums can be compared. They leave out the image, which kubectl may have set. */ -}}
 {{- $checksum := dig "metadata" "annotations" "checksum/pod-template" "" .live }}
 {{- $image := (first .live.spec.template.spec.containers).image }}
-{{- $isChanged := or (ne $checksum (get .wanted.metadata.annotations "checksum/pod-template")) (ne $image .root.Values.image) }}
+{{- $isChanged := or (ne $checksum (get .wanted.metadata.annotations "checksum/pod-template")) (ne $image .image) }}
 
 {{- /*
 Kubernetes restarts the replicas from the highest ordinal down, and waits for each, but not for lower ones that are unready.

@@ -4,13 +4,15 @@ A test checks that Helm and kustomize render the same objects.
 */ -}}
 {{- $values := .Values }}
 {{- $namespace := .Release.Namespace }}
+{{- $live := lookup "apps/v1" "StatefulSet" $namespace "holdfast" }}
+{{- $image := include "holdfast.image" (dict "root" . "live" $live) }}
 {{- /* An earlier release may lack commands that the chart runs, and --reuse-values keeps the previous chart's default image. */ -}}
-{{- if regexMatch ":v?0[.][12345][.]0(@|$)" (required "image is missing: expected NAME:TAG" $values.image) }}
-  {{- fail (printf "image is %s, but this chart needs a build of %s under a new tag: set image, or use --reset-then-reuse-values instead of --reuse-values" $values.image .Chart.AppVersion) }}
+{{- if regexMatch ":v?0[.][12345][.]0(@|$)" $image }}
+  {{- fail (printf "image is %s, but this chart needs a build of %s under a new tag: set image, or use --reset-then-reuse-values instead of --reuse-values" $image .Chart.AppVersion) }}
 {{- end }}
 {{- /* Helm removes a value that is set to null. */ -}}
-{{- range $key := list "storage" "options" "pod" "agent" }}{{ $_ := set $values $key (default (dict) (get $values $key)) }}{{ end }}
-{{- range $key := list "options" "pod" }}{{ $_ := set $values.agent $key (default (dict) (get $values.agent $key)) }}{{ end }}
+{{- range $key := list "storage" "options" "pod" "jobs" "agent" }}{{ $_ := set $values $key (default (dict) (get $values $key)) }}{{ end }}
+{{- range $key := list "options" "pod" "updateStrategy" }}{{ $_ := set $values.agent $key (default (dict) (get $values.agent $key)) }}{{ end }}
 {{- /* `storage` may be a plain size. With --reuse-values, values added since the installed release are missing. */ -}}
 {{- $storage := ternary (dict "size" $values.storage) $values.storage (kindIs "string" $values.storage) }}
 {{- $size := dig "size" "4Gi" $storage }}
@@ -19,7 +21,16 @@ A test checks that Helm and kustomize render the same objects.
 {{- if and $isLocal $values.storageClass }}
   {{- fail (printf "storageClass is %s: it must be empty with storage.local.enabled" $values.storageClass) }}
 {{- end }}
-{{- $live := lookup "apps/v1" "StatefulSet" $namespace "holdfast" }}
+
+{{- $pullPolicy := include "holdfast.pullPolicy" (dict "field" "image" "image" $values.image) }}
+{{- $podMetadata := include "holdfast.podMetadata" (dict "values" $values "prefix" "" "ownAnnotations" (list)) | fromJson }}
+{{- $replicaResources := include "holdfast.resources" (dict "field" "resources" "resources" $values.resources) | fromJson }}
+{{- $jobResources := include "holdfast.resources" (dict "field" "jobs.resources" "resources" $values.jobs.resources) | fromJson }}
+{{- include "holdfast.checkContainers" (dict "pod" $values.pod "prefix" "" "container" "holdfast") }}
+{{- /* The schema refuses such keys for the agents and the Jobs. For the replicas, released values may have them. */ -}}
+{{- range $key, $_ := omit $replicaResources "requests" "limits" "claims" }}
+  {{- include "holdfast.warn" (list $ (printf "resources.%s has no effect: expected requests, limits or claims." $key)) }}
+{{- end }}
 
 {{- /*
 The Pod network and cluster DNS may depend on the replicas for their IPs, if the agents install any network.
@@ -180,7 +191,17 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
   {{- else if eq $object.kind "DaemonSet" }}
     {{- $pod := $object.spec.template.spec }}
     {{- $container := first $pod.containers }}
-    {{- $_ := set $container "image" $values.image }}
+    {{- $_ := set $container "image" $image }}
+    {{- with include "holdfast.pullPolicy" (dict "field" "agent.image" "image" $values.agent.image) | default $pullPolicy }}
+      {{- $_ := set $container "imagePullPolicy" . }}
+    {{- end }}
+    {{- with include "holdfast.resources" (dict "field" "agent.resources" "resources" $values.agent.resources) | fromJson }}
+      {{- $_ := set $container "resources" . }}
+      {{- /* Kubernetes takes a limit as the request, if there is none. */ -}}
+      {{- if not (or (get (default (dict) .requests) "cpu") (get (default (dict) .limits) "cpu")) }}
+        {{- include "holdfast.warn" (list $ "agent.resources replaces the default requests and has no CPU, so a busy Node can delay Pod starts and lease renewals.\nSet agent.resources.requests.cpu, such as 100m.") }}
+      {{- end }}
+    {{- end }}
     {{- with $gateway.agents }}
       {{- $_ := set $container "env" (append $container.env .env) }}
       {{- $_ := set $container.securityContext.capabilities "add" .add }}
@@ -210,10 +231,16 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
         {{- $_ := set (unset (unset . "configMap") "hostPath") "emptyDir" (dict) }}
       {{- end }}
     {{- end }}
+    {{- include "holdfast.checkContainers" (dict "pod" $values.agent.pod "prefix" "agent." "container" $container.name) }}
     {{- $_ := mergeOverwrite $pod (pick $values.pod "imagePullSecrets") (deepCopy $values.agent.pod) }}
     {{- with $values.agent.networks }}
       {{- /* A kubelet takes a minute or more to update a mounted ConfigMap, which `helm --wait` would not wait for. */ -}}
       {{- $_ := set $object.spec.template.metadata "annotations" (dict "checksum/networks" (toJson . | sha256sum)) }}
+    {{- end }}
+    {{- $metadata := include "holdfast.podMetadata" (dict "values" $values.agent "prefix" "agent." "ownAnnotations" (list "checksum/networks")) | fromJson }}
+    {{- $_ := merge $object.spec.template.metadata $metadata }}
+    {{- with include "holdfast.updateStrategy" $values.agent.updateStrategy | fromJson }}
+      {{- $_ := set $object.spec "updateStrategy" . }}
     {{- end }}
   {{- else if and $values.prometheus (eq $object.kind "NetworkPolicy") }}
     {{- $patches := (fromYaml ($.Files.Get "files/options/prometheus/kustomization.yaml")).patches }}
@@ -237,7 +264,6 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
     {{- $_ := set $container "args" (list "serve" "--initial-members" (join ", " $members)) }}
     {{- $_ := set $container "env" $env }}
     {{- with $values.envFrom }}{{ $_ := set $container "envFrom" . }}{{ end }}
-    {{- if $values.resources }}{{ $_ := set $container "resources" $values.resources }}{{ end }}
     {{- $_ := set $object.spec "replicas" $values.replicas }}
     {{- $claim := (first $object.spec.volumeClaimTemplates).spec }}
     {{- $_ := set $claim.resources.requests "storage" $size }}
@@ -251,7 +277,15 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
     {{- $template = $object.spec.template }}
   {{- end }}
   {{- if $template }}
-    {{- $_ := set (first $template.spec.containers) "image" $values.image }}
+    {{- $container := first $template.spec.containers }}
+    {{- $_ := set $container "image" $image }}
+    {{- with $pullPolicy }}{{ $_ := set $container "imagePullPolicy" . }}{{ end }}
+    {{- /* A certificate Job runs beside a replica, so it might not fit there with a replica's requests. */ -}}
+    {{- with ternary $replicaResources $jobResources (eq $object.kind "StatefulSet") }}
+      {{- $_ := set $container "resources" . }}
+    {{- end }}
+    {{- $_ := merge $template.metadata (deepCopy $podMetadata) }}
+
     {{- $fields := deepCopy $values.pod }}
     {{- if eq $object.metadata.name "holdfast-crds" }}{{ $_ := unset $fields "serviceAccountName" }}{{ end }}
     {{- if $hostNetwork }}
@@ -281,13 +315,13 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
   {{- end }}
 
   {{- if eq $object.kind "StatefulSet" }}
-    {{- $checksum := toJson $object.spec.template | replace (toJson $values.image) "" | sha256sum }}
+    {{- $checksum := toJson $object.spec.template | replace (toJson $image) "" | sha256sum }}
     {{- $_ := set $object.metadata "annotations" (dict "checksum/pod-template" $checksum) }}
     {{- $claim := (first $object.spec.volumeClaimTemplates).spec }}
     {{- if $live }}
       {{- include "holdfast.keepClaim" (dict "root" $ "wanted" $claim "live" (first $live.spec.volumeClaimTemplates).spec) }}
       {{- include "holdfast.warnOfTerminatingClaims" $ }}
-      {{- include "holdfast.protectQuorum" (dict "root" $ "wanted" $object "live" $live) }}
+      {{- include "holdfast.protectQuorum" (dict "root" $ "wanted" $object "live" $live "image" $image) }}
     {{- end }}
 
     {{- if $isLocal }}
