@@ -33,6 +33,7 @@ mod moving;
 mod options;
 mod outage;
 mod partition;
+mod pod_values;
 mod pods;
 mod policies;
 mod port_forward;
