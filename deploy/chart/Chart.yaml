@@ -1,6 +1,6 @@
 apiVersion: v2
 name: holdfast
-description: Static IPs for StatefulSet Pods and highly available egress IPs
+description: Static Pod IPs, floating IPs and highly available egress IPs. For the last two, set agent.enabled and agent.egressGateway.
 version: 0.6.0
 appVersion: 0.6.0
 kubeVersion: ">=1.31.0-0"

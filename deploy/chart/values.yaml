@@ -64,7 +64,9 @@ agent:
   enabled: false
   # Install the holdfast-ipam CNI plugin and the network configurations on each Node. See docs/cni-ipam.md.
   ipam: true
-  # Host egress IPs and SNAT to them. If your CNI has its own IPAM, set `ipam: false`. See docs/egress-gateway.md.
+  # Host egress IPs and floating IPs. Requires agent.enabled. If your CNI has its own IPAM, set `ipam: false`. See docs/egress-gateway.md.
+  # For floating IPs, also give an ExternalIPPool the annotation `holdfast.dev/floating: "true"`, and name that pool
+  # in the Pod template's annotation `holdfast.dev/floating-ip-pools`. See docs/floating-ips.md.
   egressGateway: false
   # With egressGateway: only host the IPs, and let Cilium's egress gateway forward. Experimental. See docs/cilium.md.
   egressCilium: false
