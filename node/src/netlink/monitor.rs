@@ -7,14 +7,13 @@ use netlink_packet_core::NetlinkBuffer;
 use netlink_packet_route::address::AddressFlags;
 use netlink_packet_route::route::RouteHeader;
 use netlink_sys::{Socket, protocols};
-use rustix::net::sockopt::set_socket_recv_buffer_size_force;
+use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 
 use super::network::{PROTOCOL, has_our_mark};
-use super::socket::Attributes;
+use super::socket::{Attributes, NFNLGRP_NFTABLES};
 
 /// `RTNLGRP_LINK` and `RTNLGRP_NEIGH`, and for each family `IFADDR`, `ROUTE`, `RULE` and `NETCONF`.
 const ROUTE_GROUPS: [u32; 10] = [1, 3, 5, 7, 8, 9, 11, 19, 24, 25];
-const NFNLGRP_NFTABLES: u32 = 7;
 const RTM_NEWADDR: u16 = 20;
 const RTM_NEWROUTE: u16 = 24;
 const RTM_DELROUTE: u16 = 25;
@@ -45,7 +44,10 @@ pub fn listen(changed: &(impl Fn() -> bool + Clone + Send + 'static)) -> io::Res
         let mut socket = Socket::new(protocol)?;
         let changed = changed.clone();
         socket.bind_auto()?;
-        set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER)?;
+
+        // In a user namespace, `rmem_max` limits the buffer. An overrun only causes an extra pass.
+        set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER)
+            .or_else(|_| set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER))?;
         groups
             .iter()
             .try_for_each(|group| socket.add_membership(*group))?;

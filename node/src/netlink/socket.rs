@@ -10,13 +10,17 @@ use netlink_packet_core::{
     Nla,
 };
 use netlink_sys::{Socket, protocols};
-use rustix::net::sockopt::set_socket_send_buffer_size_force;
+use rustix::io::Errno;
+use rustix::net::sockopt::{set_socket_send_buffer_size, set_socket_send_buffer_size_force};
 
 /// The kernel puts no more than 32 KiB into one datagram.
 const DATAGRAM_MAX: usize = 64 << 10;
 /// A transaction of nftables is one datagram, however large. This is only a bound, and takes no
 /// memory.
 const SEND_BUFFER: usize = 256 << 20;
+
+/// The multicast group of changes to nftables.
+pub(super) const NFNLGRP_NFTABLES: u32 = 7;
 
 /// The most requests for [`Netlink::send_batch`].
 pub const BATCH_MAX: usize = 128;
@@ -134,12 +138,28 @@ impl Netlink {
     }
 
     fn enlarge_send_buffer(self) -> io::Result<Netlink> {
-        set_socket_send_buffer_size_force(&self.socket, SEND_BUFFER).map_err(|error| {
-            io::Error::other(format!(
-                "netlink: {error}: the agent needs the capability NET_ADMIN"
-            ))
-        })?;
+        // Exceeding `wmem_max` needs NET_ADMIN on the host, which root of a user namespace lacks.
+        // That root may still configure the network.
+        if set_socket_send_buffer_size_force(&self.socket, SEND_BUFFER).is_err() {
+            check_net_admin()?;
+            set_socket_send_buffer_size(&self.socket, SEND_BUFFER)?;
+        }
         Ok(self)
+    }
+
+    fn send_datagram(&self, requests: &Requests) -> io::Result<()> {
+        let Err(mut error) = self.socket.send(&requests.bytes, 0) else {
+            return Ok(());
+        };
+
+        if Errno::from_io_error(&error) == Some(Errno::MSGSIZE) {
+            let bytes = requests.bytes.len();
+            error = io::Error::other(format!(
+                "{bytes} bytes do not fit into the netlink socket: in a user namespace, raise the \
+                 host's net.core.wmem_max above that, and restart the agent"
+            ));
+        }
+        Err(requests.annotate_error(0, &error))
     }
 
     pub fn request(
@@ -179,9 +199,7 @@ impl Netlink {
     /// Sends changes that succeed or fail independently. Returns the errors, each with the index of
     /// its request. The socket has room for the errors of [`BATCH_MAX`] requests.
     pub fn send_batch(&self, requests: &Requests) -> io::Result<Vec<(usize, io::Error)>> {
-        self.socket
-            .send(&requests.bytes, 0)
-            .map_err(|error| requests.annotate_error(0, &error))?;
+        self.send_datagram(requests)?;
         self.changes.update(|count| count + 1);
 
         let mut errors = Vec::new();
@@ -208,9 +226,7 @@ impl Netlink {
     /// Returns the first error. All replies are still read, so that none is mistaken for that of a
     /// later request.
     pub fn send(&self, requests: &Requests, mut answer: impl FnMut(&[u8])) -> io::Result<()> {
-        self.socket
-            .send(&requests.bytes, 0)
-            .map_err(|error| requests.annotate_error(0, &error))?;
+        self.send_datagram(requests)?;
         let mut result = Ok(());
         let mut datagram = Vec::with_capacity(DATAGRAM_MAX);
         loop {
@@ -224,6 +240,19 @@ impl Netlink {
             result = result.and(requests.parse_replies(&datagram, &mut answer));
         }
     }
+}
+
+/// Joining a group of netfilter changes nothing, and needs NET_ADMIN over the network namespace.
+fn check_net_admin() -> io::Result<()> {
+    let mut socket = Socket::new(protocols::NETLINK_NETFILTER)?;
+    socket.bind_auto()?;
+
+    socket.add_membership(NFNLGRP_NFTABLES).map_err(|error| {
+        io::Error::other(format!(
+            "netlink: {error}: the agent needs the capability NET_ADMIN, in the user namespace \
+             that owns the Node's network"
+        ))
+    })
 }
 
 /// Maps `NotFound` to the default value.
@@ -309,4 +338,21 @@ pub fn attribute(kind: u16, value: impl Into<Vec<u8>>) -> DefaultNla {
 
 pub fn nested_attribute(kind: u16, attributes: &[DefaultNla]) -> DefaultNla {
     attribute(kind | NLA_F_NESTED, encode_attributes(attributes))
+}
+
+#[test]
+fn a_transaction_that_does_not_fit_names_the_limit() {
+    let netlink = Netlink::open_route_read_only().unwrap();
+    set_socket_send_buffer_size(&netlink.socket, 8 << 10).unwrap();
+    let requests = Requests {
+        bytes: vec![0; 100_000],
+        purposes: vec!["replace the table".into()],
+    };
+
+    let error = netlink.send_changes(&requests).unwrap_err().to_string();
+    assert!(
+        error.starts_with("replace the table: 100000 bytes"),
+        "{error}"
+    );
+    assert!(error.contains("net.core.wmem_max"), "{error}");
 }

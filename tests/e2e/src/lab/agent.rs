@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use holdfast_test_support::{Process, Ran, binary, http_get, run};
@@ -43,6 +43,11 @@ impl Agent {
 
     fn command(&self, environment: &[(&str, &str)]) -> Command {
         let mut command = self.node.command("env");
+        let user_namespace = format!("{MEMORY}/{}.userns", self.node);
+        if Path::new(&user_namespace).exists() {
+            command.args(["nsenter", &format!("--user={user_namespace}"), "env"]);
+        }
+
         command.arg("-i").args(
             environment
                 .iter()

@@ -27,7 +27,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use holdfast_test_support::LocalCluster;
+use holdfast_test_support::{LocalCluster, binary};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
@@ -45,6 +45,11 @@ use crate::lan::{Case, Fixture};
 
 /// The default lease.
 pub const LEASE: Duration = Duration::from_secs(3);
+
+/// The suite whose agents run as root of user namespaces, without any privilege on the machine.
+pub const ROOTLESS: &str = "rootless";
+/// The ID of that root on the machine.
+const ROOTLESS_ID: u32 = 100_000;
 
 pub struct Lab {
     pub objects: Objects,
@@ -69,7 +74,13 @@ pub struct Lab {
 
 impl Fixture for Lab {
     fn start(directory: PathBuf) -> Lab {
-        Host::Router.shell("./hosts");
+        let mut agents = NODES.map(Agent::of);
+        if directory.ends_with(ROOTLESS) {
+            add_rootless_hosts(&mut agents);
+        } else {
+            Host::Router.shell("./hosts");
+        }
+
         // The replicas keep their data in memory, so that a busy disk cannot make a lease lapse.
         tempfile::env::override_temp_dir(Path::new(MEMORY)).expect("nobody else sets it");
         let setup = Setup {
@@ -104,7 +115,7 @@ impl Fixture for Lab {
             ),
             observer: Observer::start(),
             pristine: NODES.map(|node| Host::Node(node).shell("./show")),
-            agents: NODES.map(Agent::of),
+            agents,
             judged: 0,
             floating_nodes: Mutex::default(),
             kernel: File::create(directory.with_file_name("kernel.lock")).expect("a lock file"),
@@ -130,6 +141,19 @@ impl Fixture for Lab {
             self.reset_nodes();
             resume_unwind(panic);
         }
+    }
+}
+
+fn add_rootless_hosts(agents: &mut [Agent]) {
+    // The checkout may be in a directory that only the machine's root can enter.
+    let reachable = format!("{MEMORY}/holdfast");
+    Host::Router.shell(&format!(
+        "./hosts {ROOTLESS_ID}; touch {reachable}; mount --bind {} {reachable}",
+        binary().display()
+    ));
+
+    for agent in agents {
+        agent.binary = PathBuf::from(&reachable);
     }
 }
 
