@@ -257,14 +257,8 @@ impl Reconciler {
             return Some((Vec::new(), true));
         }
 
-        let record = record::parse(object.metadata()).unwrap_or_else(|fault| {
-            let note = format!(
-                "metadata.annotations[{RECORD}] is ignored and will be replaced: it must be {}",
-                fault.allowed
-            );
-            self.emit_warning(key, live, EventReason::AnnotationMalformed, note);
-            record::Record::new()
-        });
+        // The object's translation reports an invalid record.
+        let record = record::parse(object.metadata()).unwrap_or_default();
         let labels = self.read_namespace_labels(&key.namespace);
 
         self.ledger.read(|ledger| {

@@ -267,6 +267,12 @@ fn has_misspelt_prefix(prefix: &str, own_name: &str) -> bool {
     known.any(|(known, its_name)| its_name == own_name && closest_match(prefix, [known]).is_some())
 }
 
+pub(super) fn is_supported_at(name: &str, site: Site) -> bool {
+    SUPPORTED
+        .iter()
+        .any(|(known, sites, _)| *known == name && sites.contains(&site))
+}
+
 /// The reason why a Holdfast or Antrea annotation has no effect at `site`. `None` if it is valid
 /// there, or foreign.
 pub(super) fn why_ignored(name: &str, site: Site) -> Option<String> {

@@ -77,8 +77,10 @@ fn check_static_node(egress: &Egress, items: &[EgressItem], diagnostics: &mut Di
         );
         diagnostics.warn(EventReason::AnnotationIgnored, text);
     } else if !annotations::is_object_name(node) {
-        let text =
-            format!("{field}: {node:?} is not a valid Node name; no Node will host the egress IP");
+        let text = format!(
+            "{field}: {node:?} is not allowed: {}; no Node will host the egress IP",
+            annotations::NAME_ALLOWED
+        );
         diagnostics.warn(EventReason::AnnotationMalformed, text);
     }
 }

@@ -18,7 +18,7 @@ use super::uid::uid;
 use super::validation::Diagnostics;
 use super::{namespace, pool};
 
-fn parse_pools(value: &str) -> Result<Vec<Name>, Fault> {
+pub(super) fn parse_pools(value: &str) -> Result<Vec<Name>, Fault> {
     annotations::pools(value).map_err(|fault| Fault {
         allowed: fault.allowed.replace("IPPools", "ExternalIPPools"),
         ..fault
@@ -31,6 +31,15 @@ pub fn is_requested(pod: &Pod) -> bool {
     pools.is_some_and(|list| annotations::split_list(list).next().is_some())
         && !pod.spec.host_network
         && !is_gone(pod)
+}
+
+/// The pools that a Pod names for its floating IPs. It names none if the list is invalid.
+#[doc(hidden)]
+pub fn list_requested_pools(pod: &Pod) -> Vec<Name> {
+    let listed = pod.metadata.annotations.get(FLOATING_POOLS);
+    listed
+        .and_then(|list| parse_pools(list).ok())
+        .unwrap_or_default()
 }
 
 /// The part of a Pod's command that says where it runs.

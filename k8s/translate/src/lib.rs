@@ -11,11 +11,13 @@
 //! they are in `k8s/manifests/tests/translate`.
 
 mod accepted;
+mod annotation_values;
 pub mod annotations;
 mod cilium;
 pub mod duration;
 mod egress;
 pub mod floating;
+mod floating_plan;
 mod identity;
 mod ipam_claim;
 mod namespace;
@@ -44,6 +46,7 @@ use holdfast_statemachine::{Action, Command, Name, PoolId, PoolKind, Source, Tab
 pub use accepted::Accepted;
 pub use cilium::{CiliumRequest, is_managed_policy, parse_cilium_request};
 pub use egress::{egress_selectors, parse_steering_leniently, shared_with};
+pub use floating_plan::plan_floating_pods;
 pub use identity::parse_identity;
 pub use ipam_claim::{
     ClaimReference, find_claimed_interface, find_unclaimed_interface, is_claim_with_addresses,
@@ -72,7 +75,6 @@ pub use stateful_set::{needs_namespace, served_networks};
 pub use steering::check_egress_limits;
 pub use translated::{Extension, Translated, Warning};
 
-use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::steering::Balance;
@@ -299,6 +301,7 @@ pub fn translate_among(
         }
         _ => {}
     }
+    annotation_values::warn_of_unreported_values(object, &mut diagnostics);
     Ok(Translated {
         extension,
         ..diagnostics.finish(action)?
@@ -307,7 +310,7 @@ pub fn translate_among(
 
 /// Validates an object on its own, without its Namespace.
 pub fn check(object: &Object) -> Vec<FieldProblem> {
-    translate(object, None).err().unwrap_or_default()
+    translate(object, None).map_or_else(|problems| problems, |translated| translated.unread)
 }
 
 /// Translates all objects into commands, in order. Any error fails the whole plan.
@@ -345,33 +348,12 @@ pub fn plan_with_existing_reservations<'a>(
             created.map(|_| metadata.name.clone()),
         )
     });
-    let namespaces: BTreeMap<&Name, &Namespace> = objects
-        .iter()
-        .filter_map(|object| match object {
-            Object::Namespace(namespace) => Some((&namespace.metadata.name, namespace)),
-            _ => None,
-        })
-        .collect();
-    let key = |ObjectRef {
-                   namespace, name, ..
-               },
-               kind| Key {
-        kind,
-        namespace: namespace.unwrap_or_default(),
-        name,
-    };
-    let lookup = ManifestLookup {
-        objects: objects
-            .iter()
-            .map(|object| (key(object.reference(), object.kind()), *object))
-            .collect(),
-        reserved,
-    };
+    let lookup = ManifestLookup::new(objects.iter().copied(), reserved);
     let mut plan = Plan::default();
     let mut problems = BTreeSet::new();
     let mut named = BTreeMap::new();
     for object in objects {
-        let namespace = namespaces.get(&object.metadata().namespace()).copied();
+        let namespace = lookup.find_namespace(&object.metadata().namespace());
         problems.extend(pool::check_range_count(object));
         if plan.keep_if_pools_are_hidden(object, namespace, &lookup) {
             continue;
@@ -382,8 +364,11 @@ pub fn plan_with_existing_reservations<'a>(
                 further,
                 extension,
                 warnings,
-                ..
+                unread,
             }) => {
+                // A file is applied whole or not at all, so the last accepted values stay.
+                problems.extend(unread);
+
                 for action in &further {
                     if let Action::Reserve(reserve) = action {
                         plan.declared.insert(

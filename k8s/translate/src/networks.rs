@@ -14,7 +14,7 @@ use holdfast_k8s_objects::network::{
 };
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::spelling::closest_match;
-use holdfast_k8s_objects::{IpPool, Kind, Network, Object};
+use holdfast_k8s_objects::{IpPool, Kind, Namespace, Network, Object};
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::{Family, Mode, Name, Range, address, pool_spec};
 use serde::Deserialize;
@@ -83,6 +83,36 @@ impl ObjectLookup for BTreeMap<Key, &Object> {
 pub(super) struct ManifestLookup<'a> {
     pub objects: BTreeMap<Key, &'a Object>,
     pub reserved: &'a BTreeSet<StatefulSetId>,
+}
+
+impl<'a> ManifestLookup<'a> {
+    pub fn new(
+        objects: impl IntoIterator<Item = &'a Object>,
+        reserved: &'a BTreeSet<StatefulSetId>,
+    ) -> ManifestLookup<'a> {
+        let objects = objects.into_iter().map(|object| {
+            let reference = object.reference();
+            let key = Key {
+                kind: object.kind(),
+                namespace: reference.namespace.unwrap_or_default(),
+                name: reference.name,
+            };
+            (key, object)
+        });
+
+        ManifestLookup {
+            objects: objects.collect(),
+            reserved,
+        }
+    }
+
+    pub fn find_namespace(&self, name: &Name) -> Option<&'a Namespace> {
+        let key = Key::cluster(Kind::Namespace, name.clone());
+        match self.objects.get(&key)? {
+            Object::Namespace(namespace) => Some(namespace),
+            _ => None,
+        }
+    }
 }
 
 impl ObjectLookup for ManifestLookup<'_> {

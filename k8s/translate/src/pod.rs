@@ -439,7 +439,8 @@ pub(super) fn warn_of_ignored_addresses(object: &Object) -> Option<Warning> {
     let Object::Pod(pod) = object else {
         return None;
     };
-    let names_addresses = pod.metadata.annotations.contains_key(annotations::FIXED);
+    let names_addresses =
+        pod.metadata.annotations.contains_key(annotations::FIXED) && !floating::is_requested(pod);
     (names_addresses && pod.metadata.controller().is_none()).then(|| {
         let field = annotations::field_path("metadata", annotations::FIXED);
         let text = format!(

@@ -68,12 +68,14 @@ pub(super) fn translate_stateful_set(
     // released.
     let longest = Some(Retention::After(duration::LONGEST));
     // Operators that create StatefulSets often pass annotations only to the Pod template.
-    let retaining = if own.contains_key(annotations::WHEN_DELETED) {
-        own
+    let (at, retaining) = if own.contains_key(annotations::WHEN_DELETED) {
+        ("metadata", own)
     } else {
-        &set.spec.template.metadata.annotations
+        let template = &set.spec.template.metadata;
+        ("spec.template.metadata", &template.annotations)
     };
-    let when_deleted = diagnostics.parse_or_fallback(
+    let when_deleted = diagnostics.parse_or_fallback_at(
+        at,
         retaining,
         annotations::WHEN_DELETED,
         annotations::when_deleted,

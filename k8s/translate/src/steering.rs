@@ -117,7 +117,7 @@ pub fn check_egress_limits(rest: &str) -> Result<(), Fault> {
 
 /// An empty list is refused. It is most likely a template's missing value, and must not stand for
 /// all destinations.
-fn parse_destinations(value: &str) -> Result<BTreeSet<IpNet>, Fault> {
+pub(super) fn parse_destinations(value: &str) -> Result<BTreeSet<IpNet>, Fault> {
     let named = Some(parse_cidrs(value)?).filter(|cidrs| !cidrs.is_empty());
     named.ok_or_else(|| {
         Fault::new(
@@ -127,7 +127,7 @@ fn parse_destinations(value: &str) -> Result<BTreeSet<IpNet>, Fault> {
     })
 }
 
-fn parse_cidrs(value: &str) -> Result<BTreeSet<IpNet>, Fault> {
+pub(super) fn parse_cidrs(value: &str) -> Result<BTreeSet<IpNet>, Fault> {
     let all = annotations::split_list(value)
         .map(parse_cidr)
         .collect::<Result<Vec<IpNet>, Fault>>()?;
@@ -167,7 +167,7 @@ fn parse_cidr(item: &str) -> Result<IpNet, Fault> {
     Ok(cidr)
 }
 
-fn parse_balance(value: &str) -> Result<Balance, Fault> {
+pub(super) fn parse_balance(value: &str) -> Result<Balance, Fault> {
     match value {
         "first" => Ok(Balance::First),
         "spread" => Ok(Balance::Spread),
@@ -176,7 +176,7 @@ fn parse_balance(value: &str) -> Result<Balance, Fault> {
     }
 }
 
-fn parse_keep(value: &str) -> Result<bool, Fault> {
+pub(super) fn parse_keep(value: &str) -> Result<bool, Fault> {
     match value {
         "block" => Ok(false),
         "keep" => Ok(true),

@@ -139,15 +139,44 @@ impl Diagnostics {
         fallback: Option<T>,
         fallback_text: &str,
     ) -> Option<T> {
+        self.parse_or_fallback_at("metadata", all, key, read, fallback, fallback_text)
+    }
+
+    /// The same for the annotations below the path `at`.
+    pub(super) fn parse_or_fallback_at<T>(
+        &mut self,
+        at: &str,
+        all: &BTreeMap<Name, Name>,
+        key: &str,
+        read: impl FnOnce(&str) -> Result<T, Fault>,
+        fallback: Option<T>,
+        fallback_text: &str,
+    ) -> Option<T> {
         match read(all.get(key)?) {
             Ok(value) => Some(value),
             Err(Fault { value, allowed }) => {
-                let field = annotations::field_path("metadata", key);
+                let field = annotations::field_path(at, key);
                 let text =
                     format!("{field}: {value:?} is not allowed: {allowed}; using {fallback_text}");
                 self.warn(EventReason::AnnotationMalformed, text);
                 fallback
             }
+        }
+    }
+
+    /// Warns of an invalid annotation, unless a problem or a warning has said what it may be.
+    pub(super) fn warn_unless_reported(&mut self, field: &str, fault: &Fault) {
+        let mut problems = self.problems.iter().chain(&self.unread);
+        let is_reported = problems.any(|problem| problem.field == field)
+            || self.warnings.iter().any(|warning| {
+                warning.reason == EventReason::AnnotationMalformed
+                    && warning.text.starts_with(field)
+            });
+
+        if !is_reported {
+            let Fault { value, allowed } = fault;
+            let text = format!("{field}: {value:?} is not allowed: {allowed}");
+            self.warn(EventReason::AnnotationMalformed, text);
         }
     }
 
