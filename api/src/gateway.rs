@@ -11,6 +11,10 @@ use ring::hmac;
 
 use crate::v1;
 
+/// How an agent's `floating_faults` begin if it cannot tie a floating IP to its Pod.
+#[doc(hidden)]
+pub const NO_POD_INTERFACE: &str = "the agent finds no interface of the Pod";
+
 /// How long a floating IP outlasts its agent's last heartbeat. Leaders wait by this constant, so a
 /// longer lease needs a new field on the wire.
 pub const LONG_LEASE: Duration = Duration::from_secs(40);

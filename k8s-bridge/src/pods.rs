@@ -1,5 +1,6 @@
 //! Looks up and validates the Pod of a CNI ADD on the leader.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
@@ -12,6 +13,8 @@ use holdfast_statemachine::set_aside::{PodIdentity, SetAside};
 use holdfast_statemachine::{Ledger, Name, rules};
 use parking_lot::Mutex;
 
+use crate::events::feedback::Feedback;
+pub use crate::events::floating::{FloatingIpState, FloatingState};
 pub use crate::events::node_problems::NodeProblems;
 use holdfast_k8s_client::{Live, with_timeout};
 use holdfast_k8s_objects::key::Key;
@@ -29,6 +32,7 @@ const PREFERENCES_MAX: usize = 32;
 #[derive(Debug, Default)]
 pub struct PodView {
     objects: Mutex<Weak<Objects>>,
+    feedback: Mutex<Weak<Feedback>>,
     /// The problems that keep Nodes from giving their Pods addresses.
     pub node_problems: NodeProblems,
 }
@@ -100,6 +104,18 @@ impl PodView {
     /// Serves lookups from these objects until their leader session ends.
     pub(crate) fn set_objects(&self, objects: &Arc<Objects>) {
         *self.objects.lock() = Arc::downgrade(objects);
+    }
+
+    /// Serves the verdicts of this leader session until it ends.
+    pub(crate) fn set_feedback(&self, feedback: &Arc<Feedback>) {
+        *self.feedback.lock() = Arc::downgrade(feedback);
+    }
+
+    /// The verdict on each Pod that has floating IPs or asks for them. `None` without a leader
+    /// session.
+    pub fn list_floating_states(&self) -> Option<BTreeMap<Key, FloatingState>> {
+        let feedback = self.feedback.lock().upgrade()?;
+        Some(feedback.floating.list_all())
     }
 
     fn objects(&self) -> Result<Arc<Objects>, Unserved> {

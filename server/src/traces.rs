@@ -22,8 +22,9 @@ use tonic::service::Routes;
 
 /// RPCs with these path prefixes start a trace. Others, such as heartbeats, only continue their
 /// caller's trace.
-const TRACED_PREFIXES: [&str; 4] = [
+const TRACED_PREFIXES: [&str; 5] = [
     "/holdfast.v1.Ledger/",
+    "/holdfast.v1.LedgerExtension/",
     "/holdfast.v1.Cluster/",
     "/holdfast.v1.Agent/Attach",
     "/holdfast.v1.Agent/Detach",

@@ -5,9 +5,8 @@ use std::time::Duration;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use tonic::{Code, Request, Streaming};
 
-use super::{Client, ClientError, RetryPolicy, ledger, with_causes};
+use super::{Client, ClientError, RetryPolicy, ledger, ledger_extension, with_causes};
 use crate::v1;
-use crate::v1::dry_run_request::Call;
 
 /// A private copy of the ledger on one replica. Dropping this discards the copy.
 #[derive(Debug)]
@@ -16,9 +15,16 @@ pub struct DryRun {
     pub header: v1::Header,
     /// The changes that the proposals so far would make, in order.
     pub changes: Vec<v1::Change>,
-    requests: UnboundedSender<v1::DryRunRequest>,
+    requests: Requests,
     responses: Streaming<v1::DryRunResponse>,
     timeout: Duration,
+}
+
+/// The request stream of either service.
+#[derive(Debug)]
+enum Requests {
+    Plain(UnboundedSender<v1::DryRunRequest>),
+    Extended(UnboundedSender<v1::ExtendedDryRunRequest>),
 }
 
 impl Client {
@@ -28,7 +34,7 @@ impl Client {
         let open = |channel, request: Request<()>| async move {
             let (requests, sent) = unbounded();
             let responses = ledger(channel).dry_run(request.map(|()| sent)).await?;
-            Ok(responses.map(|responses| (requests, responses)))
+            Ok(responses.map(|responses| (Requests::Plain(requests), responses)))
         };
         let (requests, responses) = self
             .call_with_failover(RetryPolicy::Read, (), open)
@@ -42,10 +48,34 @@ impl Client {
                 },
                 error => error,
             })?;
-        let (header, changes) = Default::default();
+        self.await_dry_run(requests, responses).await
+    }
+
+    /// As [`Client::dry_run`], for [`DryRun::propose_extended`]. An older controller starts a dry run
+    /// that takes only the commands of `Ledger`.
+    pub async fn dry_run_extended(&self) -> Result<DryRun, ClientError> {
+        let open = |channel, request: Request<()>| async move {
+            let (requests, sent) = unbounded();
+            let request = request.map(|()| sent);
+            let responses = ledger_extension(channel).dry_run(request).await?;
+            Ok(responses.map(|responses| (Requests::Extended(requests), responses)))
+        };
+
+        match self.call_with_failover(RetryPolicy::Read, (), open).await {
+            Ok((requests, responses)) => self.await_dry_run(requests, responses).await,
+            Err(error) if error.is_missing_extension() => self.dry_run().await,
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn await_dry_run(
+        &self,
+        requests: Requests,
+        responses: Streaming<v1::DryRunResponse>,
+    ) -> Result<DryRun, ClientError> {
         let mut run = DryRun {
-            header,
-            changes,
+            header: v1::Header::default(),
+            changes: Vec::new(),
             requests,
             responses,
             timeout: self.timeout,
@@ -61,31 +91,51 @@ impl DryRun {
         &mut self,
         request: v1::ProposeRequest,
     ) -> Result<Vec<v1::CommandResult>, ClientError> {
-        Ok(self
-            .send_call(Call::Propose(request))
-            .await?
-            .into_iter()
-            .flat_map(|part| part.results)
-            .collect())
+        self.propose_extended(request.into()).await
+    }
+
+    /// The results that [`Client::propose_extended`] would return.
+    pub async fn propose_extended(
+        &mut self,
+        request: v1::ExtendedProposeRequest,
+    ) -> Result<Vec<v1::CommandResult>, ClientError> {
+        let call = v1::ExtendedDryRunRequest {
+            propose: Some(request),
+            declarations: None,
+        };
+        let parts = self.send_call(call).await?;
+        Ok(parts.into_iter().flat_map(|part| part.results).collect())
     }
 
     /// The result that [`Client::declarations`] would return after the proposals so far.
     pub async fn declarations(&mut self) -> Result<Vec<v1::DeclarationsResponse>, ClientError> {
-        let parts = self
-            .send_call(Call::Declarations(v1::DeclarationsRequest {}))
-            .await?;
+        let call = v1::ExtendedDryRunRequest {
+            propose: None,
+            declarations: Some(v1::DeclarationsRequest {}),
+        };
+        let parts = self.send_call(call).await?;
         Ok(parts
             .into_iter()
             .filter_map(|part| part.declarations)
             .collect())
     }
 
-    async fn send_call(&mut self, call: Call) -> Result<Vec<v1::DryRunResponse>, ClientError> {
+    async fn send_call(
+        &mut self,
+        call: v1::ExtendedDryRunRequest,
+    ) -> Result<Vec<v1::DryRunResponse>, ClientError> {
         // If the stream has ended, the response says why.
-        drop(
-            self.requests
-                .unbounded_send(v1::DryRunRequest { call: Some(call) }),
-        );
+        match &self.requests {
+            Requests::Extended(requests) => drop(requests.unbounded_send(call)),
+            Requests::Plain(requests) => {
+                let plain = call.to_plain().ok_or_else(|| ClientError::Other {
+                    code: Code::Unimplemented,
+                    message: "this dry run takes only the commands of Ledger".to_owned(),
+                })?;
+                drop(requests.unbounded_send(plain));
+            }
+        }
+
         let mut parts: Vec<v1::DryRunResponse> = Vec::new();
         while parts.last().is_none_or(|part| part.more) {
             let mut part = self.next_response().await?;

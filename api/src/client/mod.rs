@@ -5,6 +5,7 @@ mod cluster_check;
 mod diagnosis;
 mod dry_run;
 mod error;
+mod extension;
 mod sent;
 mod target;
 mod watch;
@@ -34,6 +35,7 @@ use crate::v1::cluster_client::ClusterClient;
 use crate::v1::failure::Reason;
 use crate::v1::gateway_client::GatewayClient;
 use crate::v1::ledger_client::LedgerClient;
+use crate::v1::ledger_extension_client::LedgerExtensionClient;
 
 /// The request header that names the Raft cluster for which a call is meant. A replica of another
 /// one refuses the call.
@@ -252,11 +254,7 @@ impl Client {
         repeat: RetryPolicy,
         request: v1::ProposeRequest,
     ) -> Result<v1::ProposeResponse, ClientError> {
-        // A follower would forward the proposal to a leader that hangs. A linearizable read waits
-        // for the next one.
-        if self.leader_may_hang.swap(false, Ordering::Relaxed) {
-            self.get_settings(v1::GetSettingsRequest::default()).await?;
-        }
+        self.await_responsive_leader().await?;
         self.call_with_failover(repeat, request, |channel, request| async move {
             ledger(channel).propose(request).await
         })
@@ -544,6 +542,8 @@ calls! {
     list_reservations(ListReservationsRequest) -> ListReservationsResponse, ledger, Read;
     /// Lists Egresses.
     list_egresses(ListEgressesRequest) -> ListEgressesResponse, ledger, Read;
+    /// Lists floating IPs, and whether they work.
+    list_floating_ips(ListFloatingIpsRequest) -> ListFloatingIpsResponse, ledger_extension, Read;
     /// Lists Nodes.
     list_nodes(ListNodesRequest) -> ListNodesResponse, ledger, Read;
     /// Lists the Pod interfaces that have IPs.
@@ -610,6 +610,10 @@ async fn collect_stream<T>(answer: Response<Streaming<T>>) -> Result<Response<Ve
 
 fn ledger(channel: Channel) -> LedgerClient<Channel> {
     LedgerClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
+}
+
+fn ledger_extension(channel: Channel) -> LedgerExtensionClient<Channel> {
+    LedgerExtensionClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 fn agent(channel: Channel) -> AgentClient<Channel> {

@@ -1,6 +1,6 @@
 //! Writes a Pod's floating IPs and its readiness gate, and reports why the IPs do not work.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Object, Pod};
-use holdfast_k8s_status::{Realised, TrafficFault};
+use holdfast_k8s_status::{Realisations, Realised, TrafficFault};
 use holdfast_k8s_translate::{floating, pod_is_gone, split_pod_name};
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::owner_kind::name_floating_owner;
-use holdfast_statemachine::{Family, Ledger, Name, PoolId, PoolKind, pool_spec};
+use holdfast_statemachine::{Family, Ledger, PoolId, PoolKind, pool_spec};
 use jiff::Timestamp;
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ use super::floating_patch::FloatingPod;
 use super::requests::{Failure, patch_workload};
 use crate::events::Event;
 use crate::events::feedback::Feedback;
-use crate::events::floating::{FloatingState, UNSUPPORTED};
+use crate::events::floating::{FloatingIpState, FloatingState, UNSUPPORTED};
 use crate::gateway::GatewayStatus;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::{Objects, WorkQueues};
@@ -83,10 +83,9 @@ impl FloatingWriter {
             .read(|ledger| ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid));
 
         let state = if floating::is_requested(pod) || !addresses.is_empty() {
-            let state = self
-                .check_grant(&key, live, pod, &addresses)
-                .and_then(|()| self.check_hosting(&key, pod, &addresses));
-            self.report_state(&key, live, &state, progress);
+            let verdict = self.judge_pod(&key, live, pod, &addresses);
+            let state = verdict.check();
+            self.report_state(&key, live, verdict, progress);
             state
         } else {
             self.forget_state(&key, progress);
@@ -113,7 +112,7 @@ impl FloatingWriter {
         &self,
         key: &Key,
         live: &Live,
-        state: &Result<(), String>,
+        verdict: FloatingState,
         progress: &mut Progress,
     ) {
         // A new leader knows nothing until the agents have reported.
@@ -129,11 +128,8 @@ impl FloatingWriter {
                 .add_after(key.clone(), RECHECK_INTERVAL);
         }
 
-        let shown = FloatingState {
-            hosting: state.clone(),
-            warnings: self.list_warnings(&owner),
-        };
-        if self.record_state(key, Some(&shown)) {
+        let state = verdict.check();
+        if self.record_state(key, Some(verdict)) {
             progress.events.remove(key);
         }
 
@@ -154,7 +150,7 @@ impl FloatingWriter {
                 key.clone(),
                 live.uid.clone(),
                 EventReason::FloatingIPNotHosted,
-                why.clone(),
+                why,
             ));
         }
         self.queues
@@ -162,22 +158,8 @@ impl FloatingWriter {
             .add_after(key.clone(), RECHECK_INTERVAL);
     }
 
-    /// A server that does not answer the Pod is no fault of its floating IP, so only filters count.
-    fn list_warnings(&self, owner: &Name) -> BTreeSet<String> {
-        let realised = self
-            .gateway
-            .as_ref()
-            .and_then(|gateway| gateway.realised(owner));
-        realised
-            .into_iter()
-            .flatten()
-            .flat_map(|(_, reported)| reported.faults)
-            .filter_map(|(kind, message)| (kind == TrafficFault::Filtered).then_some(message))
-            .collect()
-    }
-
     /// Returns whether it has changed.
-    fn record_state(&self, pod: &Key, state: Option<&FloatingState>) -> bool {
+    fn record_state(&self, pod: &Key, state: Option<FloatingState>) -> bool {
         let has_changed = self.feedback.floating.set(pod, state);
         if let Some((set, _)) = split_pod_name(&pod.name).filter(|_| has_changed) {
             self.queues.queue_write(&Key {
@@ -187,6 +169,25 @@ impl FloatingWriter {
             });
         }
         has_changed
+    }
+
+    fn judge_pod(&self, key: &Key, live: &Live, pod: &Pod, addresses: &[IpAddr]) -> FloatingState {
+        let owner = name_floating_owner(&key.namespace, &key.name);
+        let realised = self
+            .gateway
+            .as_ref()
+            .map(|gateway| gateway.realised(&owner).unwrap_or_default());
+
+        let ips = addresses
+            .iter()
+            .map(|address| (*address, judge_ip(*address, pod, realised.as_ref())));
+        FloatingState {
+            uid: live.uid.clone(),
+            node: pod.spec.node_name.clone(),
+            pools: floating::list_requested_pools(pod),
+            grant: self.check_grant(key, live, pod, addresses),
+            ips: ips.collect(),
+        }
     }
 
     /// Checks that a Pod has a floating IP of each family that it asks for.
@@ -260,33 +261,6 @@ impl FloatingWriter {
         waiting.first().map(ToString::to_string)
     }
 
-    fn check_hosting(&self, key: &Key, pod: &Pod, addresses: &[IpAddr]) -> Result<(), String> {
-        let Some(gateway) = &self.gateway else {
-            return Err(NO_GATEWAY.to_owned());
-        };
-        if pod.spec.node_name.is_none() {
-            return Err(NO_NODE.to_owned());
-        }
-
-        let realised = gateway
-            .realised(&name_floating_owner(&key.namespace, &key.name))
-            .unwrap_or_default();
-        for address in addresses {
-            let why = match realised.get(address).map(|reported| &reported.state) {
-                Some(Realised::On(_) | Realised::Impaired(..)) if !pod.has_sandbox() => {
-                    return Err(NO_SANDBOX.to_owned());
-                }
-                Some(Realised::On(node)) if Some(node) == pod.spec.node_name.as_ref() => continue,
-                Some(
-                    Realised::Pending(why) | Realised::Blocked(why) | Realised::Impaired(_, why),
-                ) => why,
-                _ => "no agent has confirmed it",
-            };
-            return Err(format!("floating IP {address} does not work: {why}"));
-        }
-        Ok(())
-    }
-
     async fn write_pod(&self, key: Key, facts: FloatingPod<'_>) {
         let Some(patch) = facts.build_patch(Timestamp::now()) else {
             return self.queues.floating.reset_backoff(&key);
@@ -302,6 +276,45 @@ impl FloatingWriter {
             }
         }
     }
+}
+
+/// `realised` is what the gateway reports of the Pod's IPs, or `None` if it is off.
+fn judge_ip(address: IpAddr, pod: &Pod, realised: Option<&Realisations>) -> FloatingIpState {
+    let hosting = check_hosting(address, pod, realised);
+
+    let pod_ips = floating::locate_pod(pod).pod_ips;
+    let could_use_it = pod.metadata.deletion_timestamp.is_none()
+        && pod_ips.iter().any(|ip| ip.is_ipv4() == address.is_ipv4());
+
+    // A server that does not answer the Pod is no fault of its floating IP, so only filters count.
+    let reported = realised.and_then(|all| all.get(&address));
+    let faults = reported.into_iter().flat_map(|reported| &reported.faults);
+    let filters = faults.filter(|(kind, _)| *kind == TrafficFault::Filtered);
+
+    FloatingIpState {
+        failing_since: (hosting.is_err() && could_use_it).then(Instant::now),
+        warnings: filters.map(|(_, message)| message.clone()).collect(),
+        hosting,
+    }
+}
+
+fn check_hosting(
+    address: IpAddr,
+    pod: &Pod,
+    realised: Option<&Realisations>,
+) -> Result<(), String> {
+    let realised = realised.ok_or(NO_GATEWAY)?;
+    let own_node = pod.spec.node_name.as_ref().ok_or(NO_NODE)?;
+
+    let why = match realised.get(&address).map(|reported| &reported.state) {
+        Some(Realised::On(_) | Realised::Impaired(..)) if !pod.has_sandbox() => {
+            return Err(NO_SANDBOX.to_owned());
+        }
+        Some(Realised::On(node)) if node == own_node => return Ok(()),
+        Some(Realised::Pending(why) | Realised::Blocked(why) | Realised::Impaired(_, why)) => why,
+        _ => "no agent has confirmed it",
+    };
+    Err(format!("floating IP {address} does not work: {why}"))
 }
 
 /// A pool that a Pod names, and of whose family it has no floating IP.

@@ -79,6 +79,7 @@ impl LeaderSession {
             Err(ended) => return ended,
         };
         pods.set_objects(&session.objects);
+        pods.set_feedback(&session.feedback);
         pods.node_problems
             .start_session(&session.objects, &session.feedback);
         let reconciler = Arc::new(session.build_reconciler(options));

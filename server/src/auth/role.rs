@@ -96,6 +96,16 @@ const RPC_PERMISSIONS: &[(&str, Permission, &[&str])] = &[
         &["Propose"],
     ),
     (
+        "holdfast.v1.LedgerExtension",
+        Permission::Role(Role::Viewer),
+        &["DryRun", "ListFloatingIps"],
+    ),
+    (
+        "holdfast.v1.LedgerExtension",
+        Permission::Role(Role::Operator),
+        &["Propose"],
+    ),
+    (
         "holdfast.v1.Cluster",
         Permission::Role(Role::Viewer),
         &["Status", "MemberList", "Check"],

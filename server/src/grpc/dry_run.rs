@@ -6,21 +6,21 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::{Stream, StreamExt, stream};
-use holdfast_api::v1::dry_run_request::Call;
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use holdfast_api::v1::{self, DryRunResponse};
 use holdfast_statemachine::{Change, DryRun, Millis, Store};
 use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::page::split_into_chunks;
 use super::replica::Replica;
 use super::{disk_reads, export, proposal, status};
 use crate::wire::words::time;
-use crate::wire::{answer, change, required};
+use crate::wire::{Invalid, answer, change};
 
 /// Concurrent dry runs on one replica. Each holds a copy of the ledger.
 const DRY_RUNS_MAX: usize = 2;
@@ -34,6 +34,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const DURATION_MAX: Duration = Duration::from_mins(5);
 /// Changes or declarations in one response.
 const ITEMS_PER_MESSAGE: usize = 1_000;
+
+/// The requests of one dry run, from either service.
+pub type Requests = BoxStream<'static, Result<v1::ExtendedDryRunRequest, Status>>;
 
 /// Bounds the dry runs of one replica.
 pub struct Limit(Arc<Semaphore>);
@@ -60,7 +63,7 @@ pub fn serve<R: Replica>(
     replica: &R,
     bridged: bool,
     header: v1::Header,
-    requests: Streaming<v1::DryRunRequest>,
+    requests: Requests,
     permit: OwnedSemaphorePermit,
 ) -> impl Stream<Item = Result<DryRunResponse, Status>> + Send + use<R> {
     let (sender, responses) = mpsc::channel(1);
@@ -99,7 +102,7 @@ impl Session {
         store: Arc<Store>,
         now: Millis,
         header: v1::Header,
-        mut requests: Streaming<v1::DryRunRequest>,
+        mut requests: Requests,
     ) -> Result<(), Status> {
         let ledger =
             disk_reads::read_blocking(Arc::clone(&store), move |_| store.copy_ledger()).await?;
@@ -122,7 +125,7 @@ impl Session {
         })
         .await?;
         let mut bytes = 0;
-        while let Some(request) = timeout(IDLE_TIMEOUT, requests.message())
+        while let Some(request) = timeout(IDLE_TIMEOUT, requests.try_next())
             .await
             .map_err(|_| idle_timeout_error())??
         {
@@ -130,9 +133,13 @@ impl Session {
             if bytes > BYTES_MAX {
                 return Err(limit_error(BYTES_MAX, "bytes of commands"));
             }
-            run = match required("call", request.call).map_err(status::invalid)? {
-                Call::Propose(request) => Box::pin(self.propose(run, request)).await?,
-                Call::Declarations(_) => self.send_declarations(run).await?,
+            run = match (request.propose, request.declarations) {
+                (Some(request), None) => Box::pin(self.propose(run, request)).await?,
+                (None, Some(_)) => self.send_declarations(run).await?,
+                _ => {
+                    let allowed = "either propose or declarations";
+                    return Err(status::invalid(Invalid::new("call", "", allowed)));
+                }
             };
         }
         Ok(())
@@ -141,7 +148,7 @@ impl Session {
     async fn propose(
         &mut self,
         run: DryRun,
-        mut request: v1::ProposeRequest,
+        mut request: v1::ExtendedProposeRequest,
     ) -> Result<DryRun, Status> {
         proposal::fill_pool_kinds(run.ledger(), &mut request);
         let commands = proposal::fit_to_cluster_version(

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::Stream;
+use futures::{Stream, TryStreamExt};
 use holdfast_api::v1;
 use holdfast_api::v1::ledger_server::Ledger as Service;
 use holdfast_statemachine::command::PutSettings;
@@ -37,8 +37,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Concurrent watches on one replica.
 const WATCHES_MAX: usize = 1_000;
 
-type RpcResult<T> = Result<Response<T>, Status>;
-type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(super) type RpcResult<T> = Result<Response<T>, Status>;
+pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// `holdfast.v1.Ledger`.
 pub struct LedgerService<R> {
@@ -72,6 +72,109 @@ impl<R: Replica> LedgerService<R> {
             watches,
             stopping,
         }
+    }
+
+    /// Serves `Propose` of either service.
+    pub(super) async fn propose_commands(
+        &self,
+        request: Request<v1::ExtendedProposeRequest>,
+    ) -> RpcResult<v1::ProposeResponse> {
+        let (metadata, extensions, mut request) = request.into_parts();
+        let caller = Caller::of(&extensions);
+        let deadline = request_deadline(&metadata);
+        let store = self.replica.store();
+        store.read(|ledger| proposal::fill_pool_kinds(ledger, &mut request));
+        let commands = proposal::parse_commands(request).map_err(status::invalid)?;
+
+        if commands
+            .iter()
+            .any(|command| matches!(command.source, Source::Manifests(_)))
+        {
+            proposal::await_earlier_work(&self.replica, deadline).await;
+        }
+        if commands.iter().any(|command| {
+            matches!(
+                command.action,
+                Action::PutPool(_)
+                    | Action::Extended(_)
+                    | Action::Float(_)
+                    | Action::PutAllocationOrder(_)
+            )
+        }) {
+            self.replica.first_version(deadline).await;
+        }
+
+        let commands = store.read(|ledger| proposal::fit_to_cluster_version(ledger, commands));
+        // This replica may lag: it then reports an object as created that was there before.
+        let new = store.read(|ledger| proposal::admit_commands(ledger, &commands, self.bridged))?;
+        if commands.iter().any(|command| {
+            matches!(
+                command.action,
+                Action::PutSettings(_) | Action::PutAllocationOrder(_)
+            )
+        }) {
+            caller.must_be(Role::Admin, "changing settings")?;
+        }
+
+        let actions: Vec<Action> = commands
+            .iter()
+            .map(|command| command.action.clone())
+            .collect();
+        let objects = actions
+            .iter()
+            .map(answer::subject)
+            .map(|(kind, name)| format!("{kind} {name}"));
+        let audit = Audit::begin(caller, "Propose", objects.collect());
+        let proposed = self.replica.propose(commands, deadline).await;
+        let proposed = proposed.map_err(|error| status::from_propose_error(&error))?;
+
+        let results = actions.iter().zip(new).zip(&proposed.outcomes);
+        let results = results.map(|((action, new), outcome)| {
+            match (outcome, answer::result(action, new, outcome)) {
+                (Ok(_), result) => result,
+                (Err(_), result) => self
+                    .replica
+                    .store()
+                    .read(|ledger| proposal::add_cause(ledger, outcome, result)),
+            }
+        });
+        let results: Vec<_> = results.collect();
+        audit.finish(
+            results.iter().map(|result| result.result.as_str()),
+            Some(proposed.index),
+        );
+
+        let revision = results
+            .iter()
+            .map(|result| result.revision)
+            .max()
+            .unwrap_or(0);
+        Ok(Response::new(v1::ProposeResponse {
+            index: proposed.index,
+            revision,
+            results,
+        }))
+    }
+
+    /// Serves `DryRun` of either service.
+    pub(super) async fn open_dry_run(
+        &self,
+        metadata: &MetadataMap,
+        requests: dry_run::Requests,
+    ) -> RpcResult<ResponseStream<v1::DryRunResponse>> {
+        let permit = self
+            .dry_runs
+            .acquire_permit(request_deadline(metadata))
+            .await?;
+        self.replica.first_version(request_deadline(metadata)).await;
+        let header = self.await_read_header(metadata, false).await?;
+        Ok(Response::new(Box::pin(dry_run::serve(
+            &self.replica,
+            self.bridged,
+            header,
+            requests,
+            permit,
+        ))))
     }
 
     /// Waits for the read index unless `stale`. Returns the header without revision and time, which
@@ -120,7 +223,7 @@ impl<R: Replica> LedgerService<R> {
     }
 
     /// Reads one page of a list. Returns the header, the items and the next page token.
-    async fn list_page<T>(
+    pub(super) async fn list_page<T>(
         &self,
         metadata: &MetadataMap,
         read: Option<v1::Read>,
@@ -190,73 +293,7 @@ impl<R: Replica> Service for LedgerService<R> {
         &self,
         request: Request<v1::ProposeRequest>,
     ) -> RpcResult<v1::ProposeResponse> {
-        let (metadata, extensions, mut request) = request.into_parts();
-        let caller = Caller::of(&extensions);
-        let deadline = request_deadline(&metadata);
-        let store = self.replica.store();
-        store.read(|ledger| proposal::fill_pool_kinds(ledger, &mut request));
-        let commands = proposal::parse_commands(request).map_err(status::invalid)?;
-        if commands
-            .iter()
-            .any(|command| matches!(command.source, Source::Manifests(_)))
-        {
-            proposal::await_earlier_work(&self.replica, deadline).await;
-        }
-        if commands.iter().any(|command| {
-            matches!(
-                command.action,
-                Action::PutPool(_) | Action::Extended(_) | Action::PutAllocationOrder(_)
-            )
-        }) {
-            self.replica.first_version(deadline).await;
-        }
-        let commands = store.read(|ledger| proposal::fit_to_cluster_version(ledger, commands));
-        // This replica may lag: it then reports an object as created that was there before.
-        let new = store.read(|ledger| proposal::admit_commands(ledger, &commands, self.bridged))?;
-        if commands.iter().any(|command| {
-            matches!(
-                command.action,
-                Action::PutSettings(_) | Action::PutAllocationOrder(_)
-            )
-        }) {
-            caller.must_be(Role::Admin, "changing settings")?;
-        }
-        let actions: Vec<Action> = commands
-            .iter()
-            .map(|command| command.action.clone())
-            .collect();
-        let objects = actions
-            .iter()
-            .map(answer::subject)
-            .map(|(kind, name)| format!("{kind} {name}"));
-        let audit = Audit::begin(caller, "Propose", objects.collect());
-        let proposed = self.replica.propose(commands, deadline).await;
-        let proposed = proposed.map_err(|error| status::from_propose_error(&error))?;
-        let results = actions.iter().zip(new).zip(&proposed.outcomes);
-        let results = results.map(|((action, new), outcome)| {
-            match (outcome, answer::result(action, new, outcome)) {
-                (Ok(_), result) => result,
-                (Err(_), result) => self
-                    .replica
-                    .store()
-                    .read(|ledger| proposal::add_cause(ledger, outcome, result)),
-            }
-        });
-        let results: Vec<_> = results.collect();
-        audit.finish(
-            results.iter().map(|result| result.result.as_str()),
-            Some(proposed.index),
-        );
-        let revision = results
-            .iter()
-            .map(|result| result.revision)
-            .max()
-            .unwrap_or(0);
-        Ok(Response::new(v1::ProposeResponse {
-            index: proposed.index,
-            revision,
-            results,
-        }))
+        self.propose_commands(request.map(Into::into)).await
     }
 
     type DryRunStream = ResponseStream<v1::DryRunResponse>;
@@ -266,21 +303,8 @@ impl<R: Replica> Service for LedgerService<R> {
         request: Request<Streaming<v1::DryRunRequest>>,
     ) -> RpcResult<Self::DryRunStream> {
         let (metadata, _, requests) = request.into_parts();
-        let permit = self
-            .dry_runs
-            .acquire_permit(request_deadline(&metadata))
-            .await?;
-        self.replica
-            .first_version(request_deadline(&metadata))
-            .await;
-        let header = self.await_read_header(&metadata, false).await?;
-        Ok(Response::new(Box::pin(dry_run::serve(
-            &self.replica,
-            self.bridged,
-            header,
-            requests,
-            permit,
-        ))))
+        let requests = Box::pin(requests.map_ok(Into::into));
+        self.open_dry_run(&metadata, requests).await
     }
 
     async fn list_pools(
@@ -581,7 +605,7 @@ impl<R: Replica> Service for LedgerService<R> {
 }
 
 /// Parses the request field `of`.
-fn parse_subjects(of: Vec<v1::Reference>) -> Result<Vec<Subject>, Status> {
+pub(super) fn parse_subjects(of: Vec<v1::Reference>) -> Result<Vec<Subject>, Status> {
     let read = |(at, of): (usize, v1::Reference)| Subject::of(of).within(&format!("of[{at}]"));
     of.into_iter()
         .enumerate()

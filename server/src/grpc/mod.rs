@@ -16,10 +16,12 @@ mod explain;
 mod explain_address;
 mod export;
 mod filter;
+mod floating_ips;
 mod gateway;
 mod history;
 mod kubernetes;
 mod ledger;
+mod ledger_extension;
 mod lists;
 mod lost_pods;
 mod node;
@@ -47,11 +49,13 @@ use holdfast_api::FILE_DESCRIPTOR_SET;
 use holdfast_api::tls::Credentials;
 use holdfast_api::v1::agent_server::AgentServer;
 use holdfast_api::v1::cluster_server::ClusterServer;
+use holdfast_api::v1::ledger_extension_server::LedgerExtensionServer;
 use holdfast_api::v1::ledger_server::LedgerServer;
 use holdfast_raft::Node;
 use tokio::net::TcpListener;
 use tokio::sync::watch::{Receiver, channel};
 use tonic::service::Routes;
+use tonic::service::interceptor::InterceptedService;
 use tonic_health::server::HealthReporter;
 
 pub use crate::auth as access;
@@ -61,11 +65,13 @@ use agents::{AgentService, LastSeen};
 use calling_agents::CallingAgents;
 use cluster::ClusterService;
 pub(crate) use disk_reads::unless_disk_stalls;
+pub(crate) use floating_ips::count_platform_faults;
 use gateway::GatewayService;
 pub use holdfast_egress::{Gateway, GatewayOptions, LEASE_MAX};
 pub use holdfast_listener::raise_open_files;
 pub use kubernetes::Kubernetes;
 use ledger::LedgerService;
+use ledger_extension::ExtensionService;
 pub use lost_pods::lost_pod_addresses;
 pub use replica::Replica;
 use same_cluster::SameCluster;
@@ -180,15 +186,24 @@ async fn serve_replica<R: Replica>(
         .clone()
         .map(|Security { credentials, guard }| (credentials, guard))
         .unzip();
-    let ledger = LedgerService::new(
+    let ledger = Arc::new(LedgerService::new(
         replica.clone(),
         name,
         kubernetes.is_some(),
         stopping.clone(),
-    );
+    ));
+    let extension = ExtensionService {
+        ledger: ledger.clone(),
+        pods: kubernetes.as_ref().map(|bridge| bridge.pods.clone()),
+    };
     let cluster = ClusterService::new(replica.clone(), kubernetes, credentials);
-    let routes = Routes::new(LedgerServer::with_interceptor(
-        ledger,
+
+    let routes = Routes::new(InterceptedService::new(
+        LedgerServer::from_arc(ledger),
+        SameCluster(replica.clone()),
+    ))
+    .add_service(LedgerExtensionServer::with_interceptor(
+        extension,
         SameCluster(replica.clone()),
     ))
     .add_service(ClusterServer::with_interceptor(

@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::replica::Replica;
 use super::status;
-use crate::wire::{Invalid, Wire, Within, answer};
+use crate::wire::{Invalid, Wire, Within, answer, parse_command, parse_each};
 
 /// Commands in one request. A log entry holds slightly more.
 pub const COMMANDS_MAX: usize = 256;
@@ -18,8 +18,9 @@ pub const COMMANDS_MAX: usize = 256;
 const WORK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Infers the pool kind of grants that name none.
-pub fn fill_pool_kinds(ledger: &Ledger, request: &mut v1::ProposeRequest) {
-    for command in &mut request.commands {
+pub fn fill_pool_kinds(ledger: &Ledger, request: &mut v1::ExtendedProposeRequest) {
+    let commands = request.commands.iter_mut();
+    for command in commands.filter_map(|extended| extended.command.as_mut()) {
         if let Some(v1::command::Action::Grant(grant)) = &mut command.action
             && grant.kind.is_empty()
         {
@@ -94,7 +95,7 @@ pub fn add_cause(
     result
 }
 
-pub fn parse_commands(request: v1::ProposeRequest) -> Result<Vec<Command>, Invalid> {
+pub fn parse_commands(request: v1::ExtendedProposeRequest) -> Result<Vec<Command>, Invalid> {
     let number = request.commands.len();
     if number == 0 || number > COMMANDS_MAX {
         return Err(Invalid::new(
@@ -112,7 +113,7 @@ pub fn parse_commands(request: v1::ProposeRequest) -> Result<Vec<Command>, Inval
         // client pose as the bridge.
         return Err(Invalid::new("source", source, "api, or manifests:NAME"));
     }
-    let actions: Vec<Action> = Wire::from_message(request.commands).within("commands")?;
+    let actions = parse_each(request.commands, parse_command).within("commands")?;
     let command = |action| Command {
         source: source.clone(),
         only_in_term: None,
@@ -142,6 +143,10 @@ fn infer_pool_kind(ledger: &Ledger, names: &[String]) -> PoolKind {
 fn requires_import(action: &Action) -> bool {
     matches!(
         *action.plain(),
-        Action::Reserve(_) | Action::Grant(_) | Action::PutEgress(_) | Action::ReleaseRetained(_)
+        Action::Reserve(_)
+            | Action::Grant(_)
+            | Action::Float(_)
+            | Action::PutEgress(_)
+            | Action::ReleaseRetained(_)
     )
 }

@@ -6,11 +6,14 @@
 )]
 
 use holdfast_bridge::metrics::Metrics;
+use holdfast_bridge::pods::PodView;
 use holdfast_bridge::report::{Phase, State};
 use holdfast_k8s_objects::lane::Lane;
+use holdfast_statemachine::Store;
 use tokio::time::Instant;
 
 use super::scrape::Scrape;
+use crate::grpc::count_platform_faults;
 
 /// Adds the state of the bridge's leader session. The counters reset with each session, as on a
 /// process restart.
@@ -44,6 +47,13 @@ pub fn add_state(scrape: &mut Scrape, bridge: &State) {
     scrape.add_counter("bridge_repairs_total", bridge.repairs);
     scrape.add_counter("bridge_events_total", bridge.events);
     scrape.add_counter("bridge_events_dropped_total", bridge.events_dropped);
+}
+
+/// Only the leader has verdicts, so the other replicas count none.
+pub fn add_floating_faults(scrape: &mut Scrape, store: &Store, pods: &PodView) {
+    let verdicts = pods.list_floating_states().unwrap_or_default();
+    let count = store.read(|ledger| count_platform_faults(ledger, &verdicts));
+    scrape.add_gauge("bridge_floating_ip_faults", count as f64);
 }
 
 /// Adds latencies, work queue depths and rate limit utilization.

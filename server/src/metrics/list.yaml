@@ -527,6 +527,10 @@
       help: Objects that another client keeps overwriting
     - name: bridge_duplicate_addresses
       help: IPs that several running Pods show
+    - name: bridge_floating_ip_faults
+      help: >-
+        Floating IPs of running Pods that have not worked for a minute, without the causes that a tenant controls
+      panel: Floating IP faults
     - name: bridge_events_total
       help: Kubernetes Events emitted
     - name: bridge_events_dropped_total
@@ -577,6 +581,17 @@
       remedy: Find the Pods by their DuplicateAddress Events, and delete all but one.
       shown_by:
         holdfast_bridge_duplicate_addresses: [0, 1]
+    - name: HoldfastFloatingIPDown
+      severity: critical
+      expr: max by (namespace) (holdfast_bridge_floating_ip_faults) > 0
+      for: 2m
+      summary: "{{ $value }} floating IP(s) of running Pods do not work."
+      remedy: >-
+        Run `holdfast floating list --kubernetes`, and read the reason of each IP that is NotHosted. If the Node is
+        dead, delete its Pod by force, so that the IP can move. Otherwise look for a missing or withdrawn agent, another
+        host with that IP, a CNI that bypasses the gateway, or a pool that was deleted or closed.
+      shown_by:
+        holdfast_bridge_floating_ip_faults: [0, 1]
 
 - title: CNI IPAM
   source: agent

@@ -22,7 +22,6 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use holdfast_api::tls::Credentials;
 use holdfast_raft::{Node, Status};
-use holdfast_statemachine::Store;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tracing::info;
@@ -98,7 +97,7 @@ async fn handle_metrics(
     State(observed): State<MetricsServer>,
 ) -> Result<impl IntoResponse, StatusCode> {
     let store = observed.node.store();
-    let scrape = unless_disk_stalls(store, scrape_ledger(store.clone()))
+    let scrape = unless_disk_stalls(store, scrape_ledger(observed.clone()))
         .await
         .unwrap_or_else(|| Ok(Scrape::new()))?;
 
@@ -119,11 +118,15 @@ async fn handle_metrics(
     ))
 }
 
-async fn scrape_ledger(store: Arc<Store>) -> Result<Scrape, StatusCode> {
+async fn scrape_ledger(observed: MetricsServer) -> Result<Scrape, StatusCode> {
     let turn = LEDGER_PERMIT.acquire().await;
     let scrape = tokio::task::spawn_blocking(move || {
         let mut scrape = Scrape::new();
-        ledger::add_ledger(&mut scrape, &store);
+        let store = observed.node.store();
+        ledger::add_ledger(&mut scrape, store);
+        if let Some(kubernetes) = &observed.kubernetes {
+            bridge::add_floating_faults(&mut scrape, store, &kubernetes.pods);
+        }
         drop(turn);
         scrape
     });

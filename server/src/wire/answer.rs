@@ -352,6 +352,7 @@ pub fn subject(action: &Action) -> (String, String) {
             Owner::Named { name, .. } => of("Owner", name),
             Owner::Pod(pod) => of("Pod", &format!("{}/{}", pod.namespace, pod.name)),
         },
+        Action::Float(it) => of("Pod", &format!("{}/{}", it.pod.namespace, it.pod.name)),
         Action::ReleaseGrant(it) => match &it.owner {
             OwnerRef::Named(name) => of("Owner", name),
             OwnerRef::Pod(namespace, name) => of("Pod", &format!("{namespace}/{name}")),

@@ -407,7 +407,7 @@ impl Wire for PutPool {
 }
 
 /// Parses a duration in the annotations' format.
-fn parse_duration(field: &str, text: String) -> Result<Millis, Invalid> {
+pub(super) fn parse_duration(field: &str, text: String) -> Result<Millis, Invalid> {
     duration::parse(&text).ok_or_else(|| Invalid::new(field, text, duration::ALLOWED))
 }
 

@@ -98,7 +98,7 @@ impl<T: Wire> Wire for Vec<T> {
 }
 
 /// Parses every item of a repeated field.
-fn parse_each<M, T>(
+pub(crate) fn parse_each<M, T>(
     items: Vec<M>,
     read: impl Fn(M) -> Result<T, Invalid>,
 ) -> Result<Vec<T>, Invalid> {

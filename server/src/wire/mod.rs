@@ -10,6 +10,7 @@
 pub mod answer;
 pub mod change;
 mod command;
+mod extended_command;
 mod fields;
 mod invalid;
 mod message;
@@ -18,6 +19,9 @@ mod subject;
 mod tests;
 pub mod words;
 
+#[doc(hidden)]
+pub use extended_command::{encode_command, parse_command};
+pub(crate) use fields::parse_each;
 pub use fields::{address, host_and_port, name, name_or_empty, required};
 pub use invalid::{Invalid, Within};
 pub use message::Wire;

@@ -256,13 +256,9 @@ fn put_floating_states(
     let mut hosting = Vec::new();
     let mut warnings = Vec::new();
     for (pod, state) in pods {
-        warnings.extend(
-            state
-                .warnings
-                .iter()
-                .map(|warning| format!("{pod}: {warning}")),
-        );
-        hosting.push((pod, state.hosting));
+        let of_pod = state.list_warnings().into_iter();
+        warnings.extend(of_pod.map(|warning| format!("{pod}: {warning}")));
+        hosting.push((pod, state.check()));
     }
 
     status.put_hosted(&hosting, now);

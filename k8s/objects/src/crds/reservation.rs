@@ -89,7 +89,7 @@ fn status_schema() -> Value {
                 object(&[], retained),
                 "Ordinals that are no longer needed but retain their addresses.",
             ),
-            "conditions": described(conditions_schema(), "The Accepted and Granted conditions."),
+            "conditions": described(conditions_schema(), "The Accepted and Granted conditions, and Hosted for floating IPs."),
             "holdfast": described(object(&[], holdfast), "The ledger version that this status reflects."),
         }),
     )
@@ -97,6 +97,7 @@ fn status_schema() -> Value {
 
 fn printer_columns() -> Value {
     let granted = |field: &str| format!(".status.conditions[?(@.type==\"Granted\")].{field}");
+    let hosted = |field: &str| format!(".status.conditions[?(@.type==\"Hosted\")].{field}");
     json!([
         {
             "name": "Phase", "type": "string", "jsonPath": ".status.phase",
@@ -124,12 +125,20 @@ fn printer_columns() -> Value {
         },
         age_column(),
         {
+            "name": "Hosted", "type": "string", "jsonPath": hosted("status"),
+            "description": "Whether the floating IPs of all Pods work. Empty without floating IPs",
+        },
+        {
             "name": "Headroom", "type": "string", "jsonPath": ".status.headroom", "priority": 1,
             "description": "Free addresses left for scaling up",
         },
         {
             "name": "Message", "type": "string", "jsonPath": granted("message"), "priority": 1,
             "description": "Details of the Granted condition",
+        },
+        {
+            "name": "Hosted-Message", "type": "string", "jsonPath": hosted("message"), "priority": 1,
+            "description": "Why a floating IP does not work",
         },
     ])
 }

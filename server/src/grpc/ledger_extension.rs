@@ -1,0 +1,74 @@
+//! The `LedgerExtension` gRPC service.
+
+use std::sync::Arc;
+
+use holdfast_api::v1;
+use holdfast_api::v1::ledger_extension_server::LedgerExtension;
+use holdfast_bridge::pods::PodView;
+use holdfast_statemachine::Ledger;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::floating_ips::{Verdicts, list_floating_ips};
+use super::ledger::{LedgerService, ResponseStream, RpcResult, parse_subjects};
+use super::page::PageRequest;
+use super::replica::Replica;
+use super::status;
+
+/// `holdfast.v1.LedgerExtension`.
+pub struct ExtensionService<R> {
+    /// It is shared with `Ledger`, so that both count against the same limits.
+    pub ledger: Arc<LedgerService<R>>,
+    /// `None` without a Kubernetes bridge.
+    pub pods: Option<Arc<PodView>>,
+}
+
+impl<R> ExtensionService<R> {
+    fn read_verdicts(&self, is_ledger_only: bool) -> Result<Verdicts, Status> {
+        let Some(pods) = self.pods.as_ref().filter(|_| !is_ledger_only) else {
+            return Ok(Verdicts::new());
+        };
+
+        let why = "this replica is not the leader, or does not watch the Kubernetes API yet";
+        pods.list_floating_states()
+            .ok_or_else(|| status::unavailable(why, None))
+    }
+}
+
+#[tonic::async_trait]
+impl<R: Replica> LedgerExtension for ExtensionService<R> {
+    async fn propose(
+        &self,
+        request: Request<v1::ExtendedProposeRequest>,
+    ) -> RpcResult<v1::ProposeResponse> {
+        self.ledger.propose_commands(request).await
+    }
+
+    type DryRunStream = ResponseStream<v1::DryRunResponse>;
+
+    async fn dry_run(
+        &self,
+        request: Request<Streaming<v1::ExtendedDryRunRequest>>,
+    ) -> RpcResult<Self::DryRunStream> {
+        let (metadata, _, requests) = request.into_parts();
+        self.ledger
+            .open_dry_run(&metadata, Box::pin(requests))
+            .await
+    }
+
+    async fn list_floating_ips(
+        &self,
+        request: Request<v1::ListFloatingIpsRequest>,
+    ) -> RpcResult<v1::ListFloatingIpsResponse> {
+        let (metadata, _, request) = request.into_parts();
+        let of = parse_subjects(request.of)?;
+        let verdicts = self.read_verdicts(request.is_ledger_only)?;
+
+        let list = |ledger: &Ledger, page: &PageRequest| {
+            list_floating_ips(ledger, &verdicts, page, &request.namespace, &of)
+        };
+        let mut response = v1::ListFloatingIpsResponse::default();
+        (response.header, response.items, response.next_page_token) =
+            self.ledger.list_page(&metadata, request.read, list).await?;
+        Ok(Response::new(response))
+    }
+}

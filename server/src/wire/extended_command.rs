@@ -1,0 +1,110 @@
+//! Converts commands to and from the messages of `LedgerExtension`.
+
+use holdfast_api::v1;
+use holdfast_k8s_translate::duration;
+use holdfast_statemachine::command::{Extended, Owner, PeerSource};
+use holdfast_statemachine::floating::Float;
+use holdfast_statemachine::set_aside::PodIdentity;
+use holdfast_statemachine::{Action, Name};
+
+use super::command::parse_duration;
+use super::fields::{parse_required, required};
+use super::invalid::{Invalid, Within};
+use super::message::Wire;
+
+/// Converts any command that a client may send.
+pub fn encode_command(action: &Action) -> v1::ExtendedCommand {
+    let mut message = v1::ExtendedCommand::default();
+    if let Action::Float(float) = action {
+        message.put_floating_pod = Some(encode_float(float));
+        return message;
+    }
+
+    message.command = Some(action.to_message());
+    if let Action::Extended(Extended::PoolWithOptions { options, .. }) = action
+        && options.peer_source != PeerSource::default()
+    {
+        options
+            .peer_source
+            .name()
+            .clone_into(&mut message.peer_source);
+    }
+    message
+}
+
+/// The inverse of [`encode_command`].
+pub fn parse_command(message: v1::ExtendedCommand) -> Result<Action, Invalid> {
+    let action = match (message.command, message.put_floating_pod) {
+        (None, Some(pod)) => Action::Float(parse_float(pod).within("put_floating_pod")?),
+        (command, None) => Action::from_message(required("command", command)?)?,
+        (Some(_), Some(_)) => {
+            let allowed = "either command or put_floating_pod";
+            return Err(Invalid::new("put_floating_pod", "set", allowed));
+        }
+    };
+
+    if message.peer_source.is_empty() {
+        return Ok(action);
+    }
+    add_peer_source(action, &message.peer_source)
+}
+
+fn add_peer_source(action: Action, text: &str) -> Result<Action, Invalid> {
+    let invalid = |allowed| Invalid::new("peer_source", text, allowed);
+    let peer_source = [PeerSource::PodIp, PeerSource::FloatingIp]
+        .into_iter()
+        .find(|source| source.name() == text)
+        .ok_or_else(|| invalid("pod-ip or floating-ip"))?;
+
+    // A pool whose other options are the defaults has been parsed as a simpler command.
+    let (put, exclude, mut options) = match action {
+        Action::PutPool(put) => (put, Vec::new(), <_>::default()),
+        Action::Extended(Extended::Pool { put, exclude }) => (put, exclude, <_>::default()),
+        Action::Extended(Extended::PoolWithOptions {
+            put,
+            exclude,
+            options,
+        }) => (put, exclude, options),
+        _ => return Err(invalid("empty, unless the command declares a pool")),
+    };
+
+    options.peer_source = peer_source;
+    Ok(Action::pool_with_options(put, exclude, options))
+}
+
+fn encode_float(float: &Float) -> v1::PutFloatingPod {
+    let mut message = v1::PutFloatingPod::default();
+    message.pod = Some(Owner::Pod(float.pod.clone()).to_message());
+    message.pools = float.pools.to_message();
+    message.addresses = float.addresses.to_message();
+    message.node = float.node.to_message();
+    message.pod_ips = float.pod_ips.to_message();
+    message.sandbox = float.sandbox.to_message();
+
+    if let Some(identity) = &float.identity {
+        message.identity = Some(identity.name.to_message());
+        message.retention = duration::format(identity.retention);
+    }
+    message
+}
+
+fn parse_float(message: v1::PutFloatingPod) -> Result<Float, Invalid> {
+    let Owner::Pod(pod) = parse_required(message.pod).within("pod")? else {
+        return Err(Invalid::new("pod.namespace", "", "must be set"));
+    };
+
+    let mut float = Float::default();
+    float.pod = pod;
+    float.pools = Wire::from_message(message.pools).within("pools")?;
+    float.addresses = Wire::from_message(message.addresses).within("addresses")?;
+    float.node = Wire::from_message(message.node).within("node")?;
+    float.pod_ips = Wire::from_message(message.pod_ips).within("pod_ips")?;
+    float.sandbox = Wire::from_message(message.sandbox).within("sandbox")?;
+
+    if let Some(identity) = message.identity {
+        let name = Name::from_message(identity).within("identity")?;
+        let retention = parse_duration("retention", message.retention)?;
+        float.identity = Some(PodIdentity::new(name, retention));
+    }
+    Ok(float)
+}
