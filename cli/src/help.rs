@@ -20,6 +20,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Manage IP addresses",
         &[
+            "floating",
             "pool",
             "reservation",
             "set-aside",
@@ -54,16 +55,18 @@ const GROUPS: [(&str, &[&str]); 7] = [
 ];
 
 pub const ABOUT: &str =
-    "Static IPs for StatefulSet Pods and highly available egress IPs on Kubernetes";
+    "Static IPs for Pods on any CNI, and highly available egress IPs, on Kubernetes";
 
 pub const LONG_ABOUT: &str = "\
-Holdfast gives StatefulSet Pods static IPs and gives workloads highly available egress IPs. Its controller records \
-every allocation in a ledger that is replicated with Raft.";
+Holdfast gives Pods static IPs and gives workloads highly available egress IPs. A floating IP is a static IP that \
+follows its Pod from Node to Node, on the CNI that you already have. The controller records every allocation in a \
+ledger that is replicated with Raft.";
 
 pub const EXAMPLES: &str = "\
 Start here:
   holdfast dev --example          run a local controller with example manifests
-  holdfast reservation list       in another terminal: list the IPs of each StatefulSet
+  holdfast floating list          in another terminal: list the floating IP and the Node of each Pod
+  holdfast reservation list       list the IPs of each StatefulSet
   holdfast explain NAME           show an object's IPs, or why it has none
   holdfast status --kubernetes    query the controller in your kubeconfig's cluster
 

@@ -9,7 +9,7 @@ use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
 use holdfast_api::v1;
 use holdfast_bridge::gateway::Cluster;
 use holdfast_k8s_objects::steering::Balance;
-use holdfast_k8s_selection::PodSelection;
+use holdfast_k8s_selection::{PodSelection, is_floating_owner};
 use holdfast_k8s_status::Realised;
 use holdfast_statemachine::{Name, PoolKind};
 use ipnet::IpNet;
@@ -193,10 +193,20 @@ impl Explainer<'_> {
             (None, _) => {
                 "No Egress applies to this traffic, so the CNI decides the source IP.".to_owned()
             }
-            _ if !self.routes.is_connected(node) && !self.has_only_long_lease(node, &route) => {
+            (Some(egress), _)
+                if !self.routes.is_connected(node) && !self.has_only_long_lease(node, &route) =>
+            {
+                let what = if is_floating_owner(egress) {
+                    "floating IP"
+                } else {
+                    "Egress"
+                };
                 format!(
-                    "The agent on Node {node} is not connected. The Egress applies only if its rules are still there."
+                    "The agent on Node {node} is not connected. The {what} applies only if its rules are still there."
                 )
+            }
+            (Some(egress), Err(_)) if is_floating_owner(egress) => {
+                format!("Traffic is dropped: the Pod has no floating {family} address.")
             }
             (Some(egress), Err(_)) => {
                 match self.routes.explain_old_agent_drop(egress, Some(address)) {
@@ -246,7 +256,11 @@ impl Explainer<'_> {
             verdict,
             rule: rule.name().to_owned(),
             tunnel: tunnel.to_owned(),
-            egress: route.egress,
+            egress: if is_floating_owner(&route.egress) {
+                String::new()
+            } else {
+                route.egress
+            },
             destinations: route.destinations,
             ..v1::EgressPath::default()
         };

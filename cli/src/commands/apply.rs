@@ -171,14 +171,9 @@ pub async fn run(
              use kubectl apply instead"
         ));
     }
-    input.adapt_to_ledger(
-        &source,
-        before
-            .objects_to_prune(&source, &Plan::default())
-            .into_iter()
-            .map(|(id, _)| id)
-            .collect(),
-    )?;
+
+    let declared = before.objects_to_prune(&source, &Plan::default());
+    input.adapt_to_ledger(&source, &declared)?;
     let plan = &input.plan;
     let actions: Vec<Action> = plan
         .commands
@@ -189,6 +184,9 @@ pub async fn run(
     if args.prune {
         results.extend(prune(&mut target, &source, plan, &before).await?);
     }
+    let floating = input.list_floating_actions(&declared);
+    results.extend(target.declare(&source, &floating).await?);
+
     target.print_outcome(arguments.output, &results, |result| {
         input.format_rejection(result)
     })

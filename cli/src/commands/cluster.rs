@@ -1,26 +1,19 @@
-//! Subcommands for the Raft cluster: `status`, `member`, `leader` and `check`.
+//! Subcommands for the Raft cluster: `member`, `leader` and `check`.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use holdfast_api::host::HostPort;
 use holdfast_api::{Client, ClientError, v1};
-use holdfast_server::wire::words::counted;
 use tonic::Code;
 
 use super::arguments::ClientArguments;
 use super::output::{self, Json};
 use super::responses::Responses;
 use super::table::Table;
-use super::{kubernetes, overview};
-use crate::failure::{Failure, join_escaped_lines};
+use crate::failure::Failure;
 
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long `status` waits for the other endpoints once one has answered. A hanging endpoint costs
-/// this much.
-const STATUS_GRACE: Duration = Duration::from_secs(3);
 
 /// See `holdfast member --help`.
 #[derive(Clone, Debug, Subcommand)]
@@ -97,185 +90,6 @@ pub enum LeaderVerb {
         #[arg(long, default_value = "", hide_default_value = true)]
         to: String,
     },
-}
-
-const STATUS_HEADERS: [&str; 11] = [
-    "REPLICA",
-    "ENDPOINT",
-    "ROLE",
-    "TERM",
-    "APPLIED",
-    "LAG",
-    "SNAPSHOT",
-    "REVISION",
-    "DIGEST",
-    "FREE DISK",
-    "CLUSTER-VERSION",
-];
-
-/// See `holdfast status --help`.
-#[derive(Args, Clone, Copy, Debug)]
-pub struct StatusArgs {
-    /// List every problem object that the Kubernetes bridge reports, instead of three per category
-    #[arg(long)]
-    all: bool,
-}
-
-/// Runs `status`.
-pub async fn run_status(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Failure> {
-    let answers = Responses::query_all_with_grace(STATUS_GRACE, arguments, async |client| {
-        client.status(v1::StatusRequest {}).await
-    })
-    .await?;
-    let mut clusters: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (endpoint, it) in answers
-        .answered
-        .iter()
-        .filter(|(_, it)| !it.cluster_id.is_empty() && !it.members.is_empty())
-    {
-        clusters
-            .entry(it.cluster_id.clone())
-            .or_default()
-            .push(endpoint.clone());
-    }
-    if arguments.is_table_output() && clusters.len() < 2 {
-        let group = answers
-            .answered
-            .iter()
-            .map(|(_, it)| &it.cluster_id)
-            .find(|id| !id.is_empty());
-        output::print_line(format_args!(
-            "cluster {}",
-            group.map_or("not formed yet", String::as_str)
-        ))?;
-    }
-    let committed = answers
-        .answered
-        .iter()
-        .map(|(_, it)| it.committed_index)
-        .max()
-        .unwrap_or_default();
-    answers.print(arguments, &STATUS_HEADERS, |endpoint, it| {
-        let rules = it.rules.clone().unwrap_or_default();
-        vec![
-            it.name.clone(),
-            endpoint.to_owned(),
-            it.role.clone(),
-            it.term.to_string(),
-            it.applied_index.to_string(),
-            committed.saturating_sub(it.applied_index).to_string(),
-            it.snapshot_index
-                .map(|index| index.to_string())
-                .unwrap_or_default(),
-            it.revision.to_string(),
-            it.digest.chars().take(16).collect(),
-            ByteSize(it.free_disk_bytes).to_string(),
-            format!("{}/{}", rules.in_force, rules.known),
-        ]
-    })?;
-    if clusters.len() > 1 {
-        return Err(ClientError::SeveralClusters {
-            clusters: clusters.into_iter().collect(),
-        }
-        .into());
-    }
-    if arguments.is_table_output() {
-        print_versions(answers.answered.iter().map(|(_, it)| it))?;
-    }
-    let expiry = answers
-        .answered
-        .iter()
-        .filter_map(|(_, it)| Some((it.certificate_expires.as_ref()?, &it.name)));
-    if let Some((at, name)) = expiry.min().filter(|_| arguments.is_table_output()) {
-        output::print_line(format_args!(
-            "earliest certificate expiry: {at} (replica {name})"
-        ))?;
-    }
-    let newest = answers
-        .answered
-        .iter()
-        .map(|(_, it)| it)
-        .max_by_key(|it| it.applied_index);
-    if let Some(it) = newest.filter(|_| arguments.is_table_output()) {
-        output::print_lines(join_escaped_lines(&overview::summary_lines(it)))?;
-    }
-    if let Some(it) = newest.filter(|it| it.lost_pod_addresses > 0 && arguments.is_table_output()) {
-        let addresses = counted(it.lost_pod_addresses, "address is", "addresses are");
-        output::print_line(format_args!(
-            "{addresses} kept for Pods that were deleted but may still be running"
-        ))?;
-    }
-    if let Some(it) = newest.filter(|it| it.set_aside_addresses > 0 && arguments.is_table_output())
-    {
-        let addresses = counted(it.set_aside_addresses, "address is", "addresses are");
-        output::print_line(format_args!(
-            "{addresses} set aside for absent owners: see `holdfast set-aside list`"
-        ))?;
-    }
-    for (_, it) in answers
-        .answered
-        .iter()
-        .filter(|_| arguments.is_table_output())
-    {
-        for held_back in it.rules.iter().flat_map(|rules| &rules.held_back) {
-            output::print_line(format_args!(
-                "cluster version upgrade is blocked: {held_back}"
-            ))?;
-        }
-        if let Some(bridge) = &it.kubernetes {
-            kubernetes::print_bridge_status(
-                &if args.all {
-                    bridge.clone()
-                } else {
-                    kubernetes::truncate_lists(bridge)
-                },
-                &it.name,
-            )?;
-        }
-        for warning in &it.warnings {
-            output::print_line(format_args!("warning from {}: {warning}", it.name))?;
-        }
-    }
-    if arguments.is_table_output() {
-        warn_of_terminating_claims(arguments, &answers.answered).await?;
-    }
-    Ok(())
-}
-
-/// Replicas of 0.4.0, and those without self-repair, do not report such PVCs themselves.
-async fn warn_of_terminating_claims(
-    arguments: &ClientArguments,
-    statuses: &[(String, v1::StatusResponse)],
-) -> Result<(), Failure> {
-    for finding in arguments.find_terminating_claims().await? {
-        let mut warnings = statuses.iter().flat_map(|(_, status)| &status.warnings);
-        if !warnings.any(|warning| warning.contains(&finding.found)) {
-            let remedy = finding.todo.unwrap_or_default();
-            output::print_line(format_args!("warning: {}; {remedy}", finding.found))?;
-        }
-    }
-    Ok(())
-}
-
-/// Prints a line for each build, with the replicas that run it.
-fn print_versions<'a>(
-    replicas: impl Iterator<Item = &'a v1::StatusResponse>,
-) -> Result<(), Failure> {
-    let mut builds: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for it in replicas {
-        let commit = if it.commit.is_empty() {
-            "unknown"
-        } else {
-            &it.commit
-        };
-        builds
-            .entry(format!("{} (commit {commit})", it.version))
-            .or_default()
-            .push(&it.name);
-    }
-    builds.iter().try_for_each(|(build, names)| {
-        output::print_line(format_args!("version {build}: {}", names.join(", ")))
-    })
 }
 
 /// Runs `member`.

@@ -4,13 +4,14 @@ use std::net::IpAddr;
 
 use clap::Args;
 use holdfast_api::{Client, ClientError, v1};
+use holdfast_server::wire::words::counted;
 use serde_json::json;
 
 use super::arguments::{ClientArguments, ReadOptions};
-use super::names::{Namespaced, parse_address, parse_object_name, qualify_name};
+use super::names::{Namespaced, parse_address, parse_object_name, qualify_name, reference};
 use super::output::{self, Items, Json, ToJson};
 use super::table::Table;
-use super::{gateway, list_view, pod_egress};
+use super::{floating, gateway, list_view, pod_egress};
 use crate::failure::Failure;
 
 /// The kind of a Pod in the gRPC API.
@@ -58,33 +59,55 @@ fn describe_name_argument() -> String {
     )
 }
 
-/// The ledger's explanation of an object and, for a Pod, the egress gateway's.
+/// The ledger's explanation of an object, its floating IPs and, for a Pod, the egress gateway's
+/// explanation.
 struct Explained {
     ledger: v1::Explanation,
+    floating_ips: Vec<v1::FloatingIpStatus>,
     egress: Option<v1::PodEgress>,
 }
 
-impl Explained {
-    fn render(&self, to: Option<IpAddr>) -> String {
-        match &self.egress {
-            Some(egress) => {
-                format!(
-                    "{}\n{}",
-                    format_explanation(&self.ledger),
-                    pod_egress::format_pod_egress(egress, to)
-                )
-            }
-            None => format_explanation(&self.ledger),
+impl From<v1::Explanation> for Explained {
+    fn from(ledger: v1::Explanation) -> Explained {
+        Explained {
+            ledger,
+            floating_ips: Vec::new(),
+            egress: None,
         }
+    }
+}
+
+impl Explained {
+    /// The ledger's text only says what is allocated, so it gains what does not work.
+    fn set_floating_ips(&mut self, ips: Vec<v1::FloatingIpStatus>) {
+        let failing = ips.iter().filter(|ip| floating::is_failing(ip)).count();
+        if failing > 0 {
+            let what = counted(failing as u64, "floating IP does", "floating IPs do");
+            self.ledger.text = format!("{}; {what} not work", self.ledger.text);
+        }
+        self.floating_ips = ips;
+    }
+
+    fn render(&self, to: Option<IpAddr>) -> String {
+        let mut parts = vec![format_explanation(&self.ledger)];
+        if !self.floating_ips.is_empty() {
+            parts.push(list_view::build_table(&self.floating_ips).to_string());
+        }
+        if let Some(egress) = &self.egress {
+            parts.push(pod_egress::format_pod_egress(egress, to));
+        }
+        parts.join("\n")
     }
 }
 
 impl ToJson for Explained {
     fn to_json(&self) -> Json {
+        let ledger = floating::add_to_json(Json::from_message(&self.ledger), &self.floating_ips);
         let Some(egress) = &self.egress else {
-            return Json::from_message(&self.ledger);
+            return ledger;
         };
-        let mut value = json!(Json::from_message(&self.ledger));
+
+        let mut value = json!(ledger);
         value["egress"] = json!(Json::from_message(egress));
         Json::Joined(value)
     }
@@ -142,40 +165,39 @@ fn select_pod(what: &str, kind: &str, found: &[v1::Explanation]) -> Option<Names
         .ok()
 }
 
-/// Adds the gateway's answer to the Pod's item. The ledger has none for a Pod whose address is from
-/// another IPAM.
-fn join_pod_egress(
-    found: Vec<v1::Explanation>,
-    egress: Option<(Namespaced, v1::PodEgress)>,
-) -> Vec<Explained> {
-    let mut items: Vec<Explained> = found
-        .into_iter()
-        .map(|ledger| Explained {
-            ledger,
-            egress: None,
-        })
-        .collect();
-    let Some((pod, egress)) = egress else {
-        return items;
-    };
+/// The item of a Pod. The ledger has none if the Pod's address is from another IPAM.
+fn find_or_add_pod<'a>(items: &'a mut Vec<Explained>, pod: &Namespaced) -> &'a mut Explained {
     let name = pod.to_string();
-    let egress = Some(egress);
-    if let Some(item) = items
-        .iter_mut()
-        .find(|it| it.ledger.kind == POD && it.ledger.name == name)
-    {
-        item.egress = egress;
-    } else {
-        let text = format!("Pod {name} has no IP from an IPPool");
-        let ledger = v1::Explanation {
+    let is_pod = |item: &Explained| item.ledger.kind == POD && item.ledger.name == name;
+    let at = items.iter().position(is_pod).unwrap_or(items.len());
+
+    if at == items.len() {
+        items.push(Explained::from(v1::Explanation {
             kind: POD.to_owned(),
+            text: format!("Pod {name} has no IP from an IPPool"),
             name,
-            text,
             ..v1::Explanation::default()
-        };
-        items.push(Explained { ledger, egress });
+        }));
     }
-    items
+    &mut items[at]
+}
+
+/// The filter for an object's floating IPs. `None` if it cannot have any.
+fn select_floating_ips(explanation: &v1::Explanation) -> Option<v1::Reference> {
+    let v1::Explanation { kind, name, .. } = explanation;
+    let is_of_pod = |held: &v1::HeldAddress| {
+        let has_namespace = held.holder.iter().any(|it| it.namespace.is_some());
+        held.pool.starts_with("ExternalIPPool") && has_namespace
+    };
+
+    let namespaced = || Some(name.parse::<Namespaced>().ok()?.into_reference(kind));
+    match kind.as_str() {
+        "Node" => Some(reference(kind, name)),
+        "Address" if explanation.addresses.iter().any(is_of_pod) => Some(reference(kind, name)),
+        "StatefulSet" if floating::is_floating_reservation(name) => namespaced(),
+        POD => namespaced(),
+        _ => None,
+    }
 }
 
 /// Adds what the agents have confirmed of an Egress or of one of its IPs. The ledger only knows the
@@ -209,6 +231,52 @@ fn add_hosting_state(explanation: &mut v1::Explanation, all: &[v1::RealisedAddre
     }
 }
 
+/// Adds to the ledger's explanations what only the leader knows. `pod` is the one Pod that the user
+/// may mean, which the ledger need not have.
+async fn add_live_state(
+    arguments: &ClientArguments,
+    client: &Client,
+    items: &mut Vec<Explained>,
+    pod: Option<Namespaced>,
+    to: Option<IpAddr>,
+    reading: ReadOptions,
+) {
+    let fetch_floating_ips =
+        async |object| floating::fetch_for_object(arguments, client, object, reading).await;
+    for item in items.iter_mut() {
+        if let Some(object) = select_floating_ips(&item.ledger) {
+            item.set_floating_ips(fetch_floating_ips(object).await);
+        }
+    }
+
+    let is_of_egress = |item: &Explained| {
+        let v1::Explanation { kind, text, .. } = &item.ledger;
+        kind == "Egress" || (kind == "Address" && text.contains("Egress"))
+    };
+    if items.iter().any(is_of_egress)
+        && let Some(described) = gateway::fetch_live_state(arguments, client, reading).await
+    {
+        for item in items.iter_mut().filter(|item| is_of_egress(item)) {
+            add_hosting_state(&mut item.ledger, &described.addresses);
+        }
+    }
+
+    let Some(pod) = pod else { return };
+
+    // A Pod that waits for its floating IP is not in the ledger.
+    if items.iter().all(|item| item.ledger.kind != POD) {
+        let ips = fetch_floating_ips(pod.clone().into_reference(POD)).await;
+        if !ips.is_empty() {
+            find_or_add_pod(items, &pod).set_floating_ips(ips);
+        }
+    }
+
+    let leader = gateway::leader_client(arguments, client, reading);
+    if let Some(egress) = pod_egress::fetch(&leader, &pod, to).await {
+        find_or_add_pod(items, &pod).egress = Some(egress);
+    }
+}
+
 /// Fetches and prints the explanations. `to` is the destination of a Pod's traffic.
 pub async fn fetch_and_print(
     arguments: &ClientArguments,
@@ -224,48 +292,31 @@ pub async fn fetch_and_print(
         Err(ClientError::NotFound { .. }) => &[],
         Err(_) => return answer.map(drop).map_err(Failure::from),
     };
-    let mut egress = None;
-    if let Some(pod) = select_pod(what, kind, found) {
-        let leader = gateway::leader_client(arguments, &client, reading);
-        egress = pod_egress::fetch(&leader, &pod, to)
-            .await
-            .map(|egress| (pod, egress));
-    } else if let Some(to) = to {
+
+    let pod = select_pod(what, kind, found);
+    if let Some(to) = to.filter(|_| pod.is_none()) {
         output::eprint_line(format_args!(
             "--to {to} is ignored: {what:?} does not name one Pod; write NAMESPACE/POD"
         ));
     }
-    let (header, mut found) = match answer {
-        Ok(answer) => (answer.header, answer.items),
+
+    let mut items: Vec<Explained> = found.iter().cloned().map(Explained::from).collect();
+    add_live_state(arguments, &client, &mut items, pod, to, reading).await;
+
+    let header = match answer {
+        Ok(answer) => answer.header,
+        Err(not_found) if items.is_empty() => return Err(not_found.into()),
         // An error has no header, so the smallest read supplies one.
-        Err(_) if egress.is_some() => (
+        Err(_) => {
+            let read = Some(reading.to_message());
             client
-                .get_settings(v1::GetSettingsRequest {
-                    read: Some(reading.to_message()),
-                })
+                .get_settings(v1::GetSettingsRequest { read })
                 .await?
-                .header,
-            Vec::new(),
-        ),
-        Err(not_found) => return Err(not_found.into()),
+                .header
+        }
     };
-    let may_be_hosted = |it: &v1::Explanation| {
-        it.kind == "Egress"
-            || (it.kind == "Address"
-                && ["Egress", "floating IP"]
-                    .iter()
-                    .any(|word| it.text.contains(word)))
-    };
-    if found.iter().any(may_be_hosted)
-        && let Some(described) = gateway::fetch_live_state(arguments, &client, reading).await
-    {
-        found
-            .iter_mut()
-            .filter(|it| may_be_hosted(it))
-            .for_each(|it| add_hosting_state(it, &described.addresses));
-    }
     let header = header.unwrap_or_default();
-    let items = join_pod_egress(found, egress);
+
     reading.print_staleness(&header);
     if !arguments.is_table_output() {
         return output::print_value(arguments.output, &Items::new(&header, &items));

@@ -10,9 +10,10 @@ use holdfast_k8s_objects::problem::{FieldProblem, Place, Problem};
 use holdfast_k8s_objects::{Object, ObjectRef};
 use holdfast_k8s_translate::{self as translate, Plan};
 use holdfast_raft::Limits;
-use holdfast_server::wire::{Invalid, Wire, answer};
-use holdfast_statemachine::command::{ObjectId, PutSettings, RaiseRules};
-use holdfast_statemachine::{Action, Command, Entry, Ledger, Rejection, Source, rules};
+use holdfast_server::wire::{Invalid, answer, encode_command, parse_command};
+use holdfast_statemachine::command::{ObjectId, OwnerRef, PutSettings, RaiseRules, ReleaseGrant};
+use holdfast_statemachine::floating::Float;
+use holdfast_statemachine::{Action, Command, Entry, Ledger, Name, Rejection, Source, rules};
 
 use super::output;
 use super::proposal::encoded_log_size;
@@ -27,6 +28,8 @@ const REPLICAS_MAX: u32 = 100_000;
 pub struct Input {
     /// The translated commands.
     pub plan: Plan,
+    /// The commands of the Pods with floating IPs.
+    floating: Vec<Float>,
     objects: Vec<Object>,
     /// The file position of each object.
     places: BTreeMap<ObjectRef, Place>,
@@ -51,20 +54,26 @@ impl Input {
         let objects = manifests.objects.into_iter().map(|it| it.object).collect();
         let mut input = Input {
             plan: Plan::default(),
+            floating: Vec::new(),
             objects,
             places,
         };
         input.plan = translate::plan(&input.objects, source, None)
             .map_err(|problems| input.to_failure(problems))?;
+        input.floating = translate::plan_floating_pods(&input.objects)
+            .map_err(|problems| input.to_failure(problems))?;
+
+        let floating = input.list_floating_actions(&[]);
+        let floating = floating.into_iter().map(|action| Command {
+            source: source.clone(),
+            only_in_term: None,
+            action,
+        });
+        let commands = input.plan.commands.iter().cloned().chain(floating);
         let mut ledger = empty_ledger();
-        input.fail_on_problems(
-            input
-                .plan
-                .commands
-                .iter()
-                .filter_map(|command| validate_command(&mut ledger, command).err())
-                .collect(),
-        )?;
+        let problems = commands.filter_map(|command| validate_command(&mut ledger, &command).err());
+        input.fail_on_problems(problems.collect())?;
+
         manifests.notes.iter().for_each(output::eprint_line);
         input
             .plan
@@ -72,6 +81,27 @@ impl Input {
             .iter()
             .for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
         Ok(input)
+    }
+
+    /// The commands of the Pods with floating IPs, which follow all others. `declared` is what the
+    /// source has in the ledger, with the UIDs.
+    pub fn list_floating_actions(&self, declared: &[(ObjectId, Name)]) -> Vec<Action> {
+        let uids: BTreeMap<&ObjectId, &Name> = declared.iter().map(|(id, uid)| (id, uid)).collect();
+
+        // Outside a StatefulSet, a Pod does not take over from an earlier one of its name.
+        let unbound = self.floating.iter().filter(|it| it.pod.ordinal.is_none());
+        let releases = unbound.filter_map(|Float { pod, .. }| {
+            let id = ObjectId::Pod(pod.namespace.clone(), pod.name.clone());
+            let earlier = uids.get(&id).filter(|uid| ***uid != pod.uid)?;
+            Some(Action::ReleaseGrant(ReleaseGrant {
+                owner: OwnerRef::Pod(pod.namespace.clone(), pod.name.clone()),
+                uid: Name::clone(earlier),
+                revision: None,
+            }))
+        });
+
+        let floats = self.floating.iter().cloned().map(Action::Float);
+        releases.chain(floats).collect()
     }
 
     /// Refuses files that would change nothing, or with `--prune` delete everything.
@@ -93,11 +123,11 @@ impl Input {
     pub fn adapt_to_ledger(
         &mut self,
         source: &Source,
-        declared: Vec<ObjectId>,
+        declared: &[(ObjectId, Name)],
     ) -> Result<(), Failure> {
-        let reserved = declared.into_iter().filter_map(|id| {
+        let reserved = declared.iter().filter_map(|(id, _)| {
             if let ObjectId::Reservation(id) = id {
-                Some(id)
+                Some(id.clone())
             } else {
                 None
             }
@@ -231,7 +261,7 @@ fn validate_command(ledger: &mut Ledger, command: &Command) -> Result<(), FieldP
         field,
         value,
         allowed,
-    }) = Action::from_message(action.to_message())
+    }) = parse_command(encode_command(action))
     {
         // The path begins with the command's name, which is not in the file.
         let field = field

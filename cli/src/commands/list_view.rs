@@ -33,9 +33,9 @@ pub trait ListView: ToJson {
     /// The item's rows, each with a cell for every column.
     fn rows(&self) -> Vec<Vec<String>>;
 
-    /// An extra table that `get` prints below the item.
-    fn details(&self) -> Option<Table> {
-        None
+    /// The tables that `get` prints below the item.
+    fn details(&self) -> Vec<Table> {
+        Vec::new()
     }
 }
 
@@ -91,7 +91,7 @@ pub fn print_item<T: ListView>(
     output::print_lines(build_table(&items))?;
     items
         .iter()
-        .filter_map(T::details)
+        .flat_map(T::details)
         .try_for_each(|details| output::print_lines(format_args!("\n{details}")))
 }
 

@@ -14,6 +14,8 @@ mod egress;
 mod explain;
 mod export;
 mod filters;
+mod floating;
+mod floating_of_old_controller;
 mod gateway;
 mod grant;
 mod history;
@@ -39,6 +41,7 @@ mod restore;
 mod set_aside;
 mod settings;
 mod snapshot;
+mod status;
 mod table;
 mod watch;
 
@@ -49,6 +52,7 @@ pub use arguments::{DEFAULT_ENDPOINTS, ReadOptions, merge_flag};
 pub use egress::fetch as fetch_egresses;
 pub use explain::{fetch as fetch_explanations, format_explanation as explanation};
 pub use export::fetch as fetch_export;
+pub use floating::fetch as fetch_floating_ips;
 pub use input::Input;
 pub use list_view::build_table;
 pub use names::parse_object_name;
@@ -57,7 +61,7 @@ pub use output::{
     Format, eprint_line, eprint_lines, exit_on_closed_stdout, print_lines, print_value,
 };
 pub use pool::fetch as fetch_pools;
-pub use proposal::{declare, is_refused};
+pub use proposal::{Target, is_refused};
 pub use reservation::fetch as fetch_reservations;
 pub use settings::POLICIES;
 pub use watch::line as change;
@@ -131,23 +135,30 @@ Examples:
     /// Show controller health, nearly full pools and pending allocations
     ///
     /// Every endpoint is queried. The table is followed by the members, the pools that are at least
-    /// 90% used, pending allocations, egress IPs without a Node, and the earliest certificate
-    /// expiry. Warnings report a missing leader, full disks, a diverged ledger and clock skew.
+    /// 90% used, pending allocations, egress IPs without a Node, floating IPs that do not work, and
+    /// the earliest certificate expiry. Warnings report a missing leader, full disks, a diverged
+    /// ledger and clock skew.
     ///
     /// For the leader's Kubernetes bridge it shows the phase, the write backlog, the last error and
     /// failed watches. It also lists objects that cannot be written, are refused or keep being
     /// changed by another writer, and conflicts found while importing existing allocations.
     ///
     /// JSON output has no `header`. It lists the endpoints that did not respond under
-    /// `unreachable`.
+    /// `unreachable`, and the floating IPs that do not work under `failingFloatingIps`.
     #[command(after_long_help = "\
 Columns:
   LAG                committed log entries that the replica has not applied yet
   DIGEST             hash of the ledger; equal on replicas with the same APPLIED index
   CLUSTER-VERSION    the version in effect / the newest that the replica's binary supports")]
-    Status(Client<cluster::StatusArgs>),
+    Status(Client<status::StatusArgs>),
     /// Show IPPools and ExternalIPPools and their usage
     Pool(Noun<pool::PoolVerb>),
+    /// Show each Pod's floating IP, its Node, and why it does not work
+    ///
+    /// A floating IP is a static IP on any CNI: the Pod's Node hosts it, and translates it to the
+    /// Pod's own IP. A Pod asks for one with the annotation holdfast.dev/floating-ip-pools, which
+    /// names an ExternalIPPool that has the annotation holdfast.dev/floating: "true".
+    Floating(Noun<floating::FloatingVerb>),
     /// Show or release the IPs reserved for StatefulSets
     Reservation(Noun<reservation::ReservationVerb>),
     /// Show or release the IPs that wait for absent owners
@@ -165,7 +176,7 @@ Columns:
     /// the same IPs.
     #[command(after_help = "\
 Examples:
-  holdfast grant vm-7 --pool pods                        allocate the lowest free IP
+  holdfast grant vm-7 --pool pods                        allocate a free IP
   holdfast grant vm-7 --pool pods --address 10.2.2.40    allocate a specific IP
   holdfast grant list --owner vm-7
   holdfast grant release vm-7
@@ -195,6 +206,9 @@ Examples:
     /// For an Egress, the output shows the ledger's assignment, not the state of the Nodes'
     /// datapath. Each Node is listed as eligible or with the first check that it fails.
     /// `NotOnRing` means that under consistent-hash, other Nodes own all its ring points.
+    ///
+    /// The floating IPs of a StatefulSet, a Pod or a Node are shown as in `floating list`. In JSON
+    /// they are the item's `floatingIps`.
     ///
     /// With the Egress gateway, any scheduled Pod that has not terminated can be explained,
     /// whichever IPAM it uses. The output names the Egress that selects the Pod, and shows for each
@@ -245,6 +259,7 @@ Examples:
     /// Move all egress IPs off a Node and stop assigning new ones to it
     ///
     /// The command is refused if an IP would be left without a Node, unless --force is given.
+    /// Floating IPs stay, because they move only with their Pods.
     Drain(Client<WithDryRun<operate::DrainArgs>>),
     /// Allow a drained Node to host egress IPs again
     Undrain(Client<WithDryRun<operate::UndrainArgs>>),
@@ -345,8 +360,9 @@ impl Verb {
         match self {
             Verb::Apply(it) => apply::run(&it.arguments, it.verb.args, it.verb.dry_run).await,
             Verb::Export(it) => export::run(&it.arguments, it.verb).await,
-            Verb::Status(it) => cluster::run_status(&it.arguments, it.verb).await,
+            Verb::Status(it) => status::run(&it.arguments, it.verb).await,
             Verb::Pool(it) => pool::run(&it.arguments, it.verb).await,
+            Verb::Floating(it) => floating::run(&it.arguments, it.verb).await,
             Verb::Reservation(it) => reservation::run(&it.arguments, it.verb).await,
             Verb::SetAside(it) => set_aside::run(&it.arguments, it.verb).await,
             Verb::Egress(it) => egress::run(&it.arguments, it.verb).await,

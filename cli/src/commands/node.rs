@@ -11,6 +11,7 @@ use serde_json::json;
 use tonic::Code;
 
 use super::arguments::{ClientArguments, ReadOptions};
+use super::floating::{self, WithFloatingIps};
 use super::gateway::{self, Describable, UNKNOWN};
 use super::list_view::{self, Fetched, ListOptions, ListView};
 use super::names::{parse_object_name, reference};
@@ -44,7 +45,7 @@ With the Egress gateway:
         #[command(flatten)]
         options: ListOptions,
     },
-    /// Show one Node and the egress IPs assigned to it
+    /// Show one Node with its egress IPs and floating IPs
     Get {
         /// The Node
         #[arg(value_parser = parse_object_name)]
@@ -104,7 +105,7 @@ impl ListView for v1::Node {
         ]]
     }
 
-    fn details(&self) -> Option<Table> {
+    fn details(&self) -> Vec<Table> {
         let mut table = Table::new(&["IP", "EGRESS", "PINNED", "EPOCH"]);
         for it in &self.addresses {
             let egress = it
@@ -120,7 +121,7 @@ impl ListView for v1::Node {
                 it.epoch.unwrap_or_default().to_string(),
             ]);
         }
-        Some(table)
+        vec![table]
     }
 }
 
@@ -175,7 +176,7 @@ impl ListView for NodeWithProblems {
         ]
     }
 
-    fn details(&self) -> Option<Table> {
+    fn details(&self) -> Vec<Table> {
         self.node.details()
     }
 }
@@ -300,7 +301,7 @@ impl ListView for NodeWithSession {
         ]
     }
 
-    fn details(&self) -> Option<Table> {
+    fn details(&self) -> Vec<Table> {
         self.node.details()
     }
 }
@@ -423,7 +424,15 @@ pub async fn run(arguments: &ClientArguments, verb: NodeVerb) -> Result<(), Fail
         }
         NodeVerb::Get { name, reading } => {
             let fetch = async |client: &Client| {
-                fetch_with_problems(arguments, client, &name, reading).await
+                let (header, mut nodes) =
+                    fetch_with_problems(arguments, client, &name, reading).await?;
+                let Some(item) = nodes.pop() else {
+                    return Ok((header, Vec::new()));
+                };
+
+                let node = reference("Node", &name);
+                let ips = floating::fetch_for_object(arguments, client, node, reading).await;
+                Ok((header, vec![WithFloatingIps { item, ips }]))
             };
             gateway::print_item(arguments, reading, ("Node", &name), fetch).await
         }

@@ -1,8 +1,13 @@
-//! The summary section of `holdfast status`: members, nearly full pools and pending allocations.
+//! The summary section of `holdfast status`: members, nearly full pools, pending allocations and
+//! floating IPs.
+
+use std::collections::BTreeMap;
 
 use holdfast_api::v1;
 use holdfast_server::wire::words::counted;
 use jiff::SignedDuration;
+
+use super::floating::is_failing;
 
 /// The summary, from one replica's status.
 pub fn summary_lines(status: &v1::StatusResponse) -> Vec<String> {
@@ -52,4 +57,30 @@ fn format_waiters(it: &v1::Waiters) -> String {
         "{who} (for up to {:#})",
         SignedDuration::from_secs(it.longest_seconds.cast_signed())
     )
+}
+
+/// The number of floating IPs in each state, and the first `listed_max` of those that do not work.
+/// Nothing if there are no floating IPs.
+pub fn summarize_floating_ips(all: &[v1::FloatingIpStatus], listed_max: usize) -> Vec<String> {
+    if all.is_empty() {
+        return Vec::new();
+    }
+
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for ip in all {
+        *counts.entry(&ip.state).or_default() += 1;
+    }
+    let counts = counts
+        .iter()
+        .map(|(state, count)| format!("{count} {state}"));
+    let mut lines = vec![format_list("floating IPs", counts)];
+
+    let mut failing = all.iter().filter(|ip| is_failing(ip));
+    for ip in failing.by_ref().take(listed_max) {
+        lines.push(format!("  Pod {}/{}: {}", ip.namespace, ip.pod, ip.reason));
+    }
+    if let more @ 1.. = failing.count() {
+        lines.push(format!("  and {more} more: see `holdfast floating list`"));
+    }
+    lines
 }

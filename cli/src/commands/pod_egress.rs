@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use holdfast_api::{Client, ClientError, v1};
+use holdfast_k8s_selection::is_floating_owner;
 use tonic::Code;
 
 use super::names::Namespaced;
@@ -24,7 +25,30 @@ pub async fn fetch(client: &Client, pod: &Namespaced, to: Option<IpAddr>) -> Opt
     if let Some(remark) = missing_egress_warning(&answer, pod, to) {
         output::eprint_line(remark);
     }
-    answer.ok()?.pod
+    answer.ok()?.pod.map(hide_floating_owners)
+}
+
+/// A controller of 0.5.0 presents a Pod's floating IPs as an Egress.
+fn hide_floating_owners(mut pod: v1::PodEgress) -> v1::PodEgress {
+    if is_floating_owner(&pod.egress) {
+        pod.egress.clear();
+    }
+
+    let paths = pod.paths.iter_mut();
+    for path in paths.filter(|path| is_floating_owner(&path.egress)) {
+        if path
+            .verdict
+            .contains(&format!("Egress {} has no", path.egress))
+        {
+            "Traffic is dropped: the Pod has no floating IP of this family."
+                .clone_into(&mut path.verdict);
+        }
+        path.verdict = path
+            .verdict
+            .replace("The Egress applies", "The floating IP applies");
+        path.egress.clear();
+    }
+    pod
 }
 
 fn missing_egress_warning(
@@ -70,11 +94,18 @@ pub fn format_pod_egress(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
         } else {
             &path.exempt
         };
+
+        // A path that has a source and no Egress is that of a floating IP.
+        let node_label = if path.egress.is_empty() {
+            "Node:"
+        } else {
+            "Egress Node:"
+        };
         let fields: [(&str, &str); 9] = [
             ("Destinations:", &destinations),
             ("Egress:", name),
             ("Source IP:", &path.source),
-            ("Egress Node:", &path.egress_node),
+            (node_label, &path.egress_node),
             ("Source ports:", &path.source_ports),
             ("Shared ports:", &path.shared_ports),
             ("Rule on Node:", &path.rule),

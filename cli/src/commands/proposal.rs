@@ -4,9 +4,9 @@ use clap::Args;
 use holdfast_api::client::DryRun;
 use holdfast_api::v1::{self, command::Action as Operation};
 use holdfast_api::{Client, ClientError};
-use holdfast_server::wire::Wire;
+use holdfast_k8s_translate::annotations::{FLOATING_POOLS, PEER_SOURCE};
+use holdfast_server::wire::{answer, encode_command};
 use holdfast_statemachine::codec::{self, Kind};
-use holdfast_statemachine::command::{Extended, PeerSource};
 use holdfast_statemachine::{Action, Source};
 use serde::Serialize;
 
@@ -68,27 +68,46 @@ impl Target {
 
     pub async fn new(client: Client, dry_run: bool) -> Result<Target, ClientError> {
         Ok(if dry_run {
-            Target::Dry(Box::new(client.dry_run().await?))
+            Target::Dry(Box::new(client.dry_run_extended().await?))
         } else {
             Target::Real(Box::new(client))
         })
     }
 
-    /// See [`declare`].
+    /// Proposes declarative commands in bounded batches. A batch without an answer is repeated, which
+    /// is safe for them.
     pub async fn declare(
         &mut self,
         source: &Source,
         actions: &[Action],
     ) -> Result<Vec<v1::CommandResult>, ClientError> {
-        let run = match self {
-            Target::Real(client) => return declare(client, source, actions).await,
-            Target::Dry(run) => run,
-        };
         let mut results = Vec::new();
-        for request in build_requests(source, actions) {
-            results.extend(run.propose(request).await?);
+        for batch in split_into_batches(actions) {
+            let mut request = v1::ExtendedProposeRequest::default();
+            request.source = source.to_string();
+            request.commands = batch.iter().map(encode_command).collect();
+
+            let answer = match self.propose_batch(request.clone()).await {
+                Err(error) if error.is_missing_extension() => {
+                    drop_extensions(&mut request, batch);
+                    self.propose_batch(request).await
+                }
+                answer => answer,
+            };
+            results.extend(answer?);
         }
         Ok(results)
+    }
+
+    async fn propose_batch(
+        &mut self,
+        request: v1::ExtendedProposeRequest,
+    ) -> Result<Vec<v1::CommandResult>, ClientError> {
+        match self {
+            _ if request.commands.is_empty() => Ok(Vec::new()),
+            Target::Real(client) => Ok(client.propose_extended(request).await?.results),
+            Target::Dry(run) => run.propose_extended(request).await,
+        }
     }
 
     /// Every declared object.
@@ -115,41 +134,22 @@ impl Target {
     }
 }
 
-/// Proposes declarative commands in bounded batches. A batch without an answer is repeated, which
-/// is safe for them.
-pub async fn declare(
-    client: &Client,
-    source: &Source,
-    actions: &[Action],
-) -> Result<Vec<v1::CommandResult>, ClientError> {
-    actions.iter().for_each(warn_of_peer_source);
+/// Leaves in a request what a controller before 0.6.0 takes, and warns of the rest.
+fn drop_extensions(request: &mut v1::ExtendedProposeRequest, actions: &[Action]) {
+    for (command, action) in request.commands.iter_mut().zip(actions) {
+        let annotation = match command {
+            _ if command.is_plain() => continue,
+            v1::ExtendedCommand { command: None, .. } => FLOATING_POOLS,
+            _ => PEER_SOURCE,
+        };
+        command.peer_source.clear();
 
-    let mut results = Vec::new();
-    for request in build_requests(source, actions) {
-        results.extend(client.propose_repeatedly(request).await?.results);
-    }
-    Ok(results)
-}
-
-/// The API's message for a pool has no such field.
-fn warn_of_peer_source(action: &Action) {
-    if let Action::Extended(Extended::PoolWithOptions { put, options, .. }) = action
-        && options.peer_source != PeerSource::default()
-    {
+        let (kind, name) = answer::subject(action);
         output::eprint_line(format_args!(
-            "warning: {}: holdfast.dev/peer-source is not stored: it applies only to a pool that you \
-             create in Kubernetes",
-            put.pool
+            "warning: {kind} {name}: {annotation} is ignored: in a file it needs a controller of 0.6.0 or later"
         ));
     }
-}
-
-fn build_requests(source: &Source, actions: &[Action]) -> impl Iterator<Item = v1::ProposeRequest> {
-    let request = |batch: &[Action]| v1::ProposeRequest {
-        source: source.to_string(),
-        commands: batch.to_vec().to_message(),
-    };
-    split_into_batches(actions).into_iter().map(request)
+    request.commands.retain(v1::ExtendedCommand::is_plain);
 }
 
 /// The bytes that a value takes in an entry of the log. Its protobuf message can be half as long.

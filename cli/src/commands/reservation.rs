@@ -6,6 +6,7 @@ use holdfast_api::{Client, v1};
 use holdfast_server::wire::words::counted;
 
 use super::arguments::{ClientArguments, ReadOptions};
+use super::floating::{self, WithFloatingIps};
 use super::list_view::{self, Fetched, ListOptions, ListView};
 use super::names::{Namespaced, StatefulSetName};
 use super::proposal;
@@ -25,6 +26,7 @@ Phases:
   Progressing    a large change is being applied over several log entries
 
 SET@NETWORK is the reservation of a StatefulSet on a Multus network, and ipamclaim:NAME that of an IPAMClaim.
+SET@floating_ip has its floating IPs. Granted does not mean that they work: see `holdfast floating list`.
 RETAINED counts the ordinals that keep IPs without using them, and shows until when.")]
     List {
         /// Only reservations in this namespace
@@ -36,7 +38,7 @@ RETAINED counts the ordinals that keep IPs without using them, and shows until w
     /// Show one reservation with the IPs and Pod of each ordinal
     ///
     /// An IP marked (former) has been replaced by one from another pool, and is kept while a Pod
-    /// may still use it.
+    /// may still use it. Floating IPs are also shown as in `floating list`.
     Get {
         #[command(flatten)]
         name: StatefulSetName,
@@ -124,7 +126,7 @@ impl ListView for v1::Reservation {
         ]]
     }
 
-    fn details(&self) -> Option<Table> {
+    fn details(&self) -> Vec<Table> {
         let mut table = Table::new(&["ORDINAL", "ADDRESSES", "POD", "STATE"]);
         for it in &self.ordinals {
             let former =
@@ -149,7 +151,7 @@ impl ListView for v1::Reservation {
                 it.state.clone(),
             ]);
         }
-        Some(table)
+        vec![table]
     }
 }
 
@@ -188,11 +190,20 @@ pub async fn run(arguments: &ClientArguments, verb: ReservationVerb) -> Result<(
             for one in find_network_reservations(&client, &name, reading).await? {
                 let (header, parts) = fetch(&client, &one.namespace, &one.name, reading).await?;
                 found.0 = header;
+
                 // Later pages have more of its ordinals.
-                found.1.extend(parts.into_iter().reduce(|mut whole, part| {
+                let joined = parts.into_iter().reduce(|mut whole, part| {
                     whole.ordinals.extend(part.ordinals);
                     whole
-                }));
+                });
+                let Some(item) = joined else { continue };
+
+                let mut ips = Vec::new();
+                if floating::is_floating_reservation(&one.name) {
+                    let set = one.into_reference("StatefulSet");
+                    ips = floating::fetch_for_object(arguments, &client, set, reading).await;
+                }
+                found.1.push(WithFloatingIps { item, ips });
             }
             list_view::print_item(
                 arguments,

@@ -1,5 +1,6 @@
 //! Queries every endpoint separately, for `status`, `check` and `snapshot take`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -20,6 +21,9 @@ pub struct Responses<T> {
     unreachable: Vec<UnreachableEndpoint>,
     /// A cluster-wide result, for JSON and YAML output.
     pub group: Option<Json>,
+    /// The floating IPs that do not work, for the JSON and YAML output of `status`.
+    pub failing_floating_ips: Option<Vec<Json>>,
+    clients: BTreeMap<String, Client>,
 }
 
 #[derive(Serialize)]
@@ -67,7 +71,7 @@ impl<T: Message + Name> Responses<T> {
         let mut answered = Vec::new();
         let mut unreachable = Vec::new();
         let mut last = None;
-        for ((endpoint, _), answer) in clients.into_iter().zip(answers) {
+        for (endpoint, answer) in clients.iter().map(|(it, _)| it.clone()).zip(answers) {
             match answer {
                 Ok(answer) => answered.push((endpoint, answer)),
                 Err(error) => {
@@ -95,8 +99,15 @@ impl<T: Message + Name> Responses<T> {
                 answered,
                 unreachable,
                 group: None,
+                failing_floating_ips: None,
+                clients: clients.into_iter().collect(),
             }),
         }
+    }
+
+    /// The client that has queried an endpoint.
+    pub fn client(&self, endpoint: &str) -> &Client {
+        &self.clients[endpoint]
     }
 
     /// Prints a row for each response and a warning for each unreachable endpoint, or all of it as
@@ -115,11 +126,14 @@ impl<T: Message + Name> Responses<T> {
             fields: Json,
         }
         #[derive(Serialize)]
+        #[serde(rename_all = "camelCase")]
         struct Whole<'a> {
             items: Vec<Item<'a>>,
             unreachable: &'a [UnreachableEndpoint],
             #[serde(skip_serializing_if = "Option::is_none")]
             group: Option<&'a Json>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            failing_floating_ips: Option<&'a [Json]>,
         }
         if !arguments.is_table_output() {
             let items = self
@@ -134,6 +148,7 @@ impl<T: Message + Name> Responses<T> {
                 items,
                 unreachable: &self.unreachable,
                 group: self.group.as_ref(),
+                failing_floating_ips: self.failing_floating_ips.as_deref(),
             };
             return output::print_value(arguments.output, &whole);
         }

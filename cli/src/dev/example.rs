@@ -10,13 +10,14 @@ macro_rules! embedded {
     };
 }
 
-const FILES: [(&str, &str); 6] = embedded![
+const FILES: [(&str, &str); 7] = embedded![
     "10-namespaces.yaml",
     "20-nodes.yaml",
     "30-pools.yaml",
     "40-statefulsets.yaml",
     "50-pods.yaml",
-    "60-egresses.yaml"
+    "60-egresses.yaml",
+    "70-floating-ips.yaml"
 ];
 
 /// Writes the examples into a temporary directory, where the user can edit them while `dev` runs.

@@ -12,7 +12,7 @@ use notify::event::{AccessKind, AccessMode};
 use notify::{EventKind, RecursiveMode, Watcher};
 use tokio::sync::mpsc;
 
-use crate::commands::{Input, declare, eprint_lines, is_refused};
+use crate::commands::{Input, Target, eprint_lines, is_refused};
 use crate::failure::Failure;
 
 /// The deadline of each call to the replicas.
@@ -37,7 +37,7 @@ pub struct Outcome {
     pub objects: usize,
     /// Refused commands, with their reasons.
     pub refused: Vec<String>,
-    /// How many commands were proposed.
+    /// How many commands were new.
     pub proposed: usize,
 }
 
@@ -73,10 +73,8 @@ impl Applier {
         let declared = self
             .node
             .read(|ledger| translate::gone(ledger.tables(), &self.source, &BTreeMap::new()));
-        input.adapt_to_ledger(
-            &self.source,
-            declared.into_iter().map(|(id, _)| id).collect(),
-        )?;
+        input.adapt_to_ledger(&self.source, &declared)?;
+
         let plan = &input.plan;
         let actions: Vec<Action> = plan
             .commands
@@ -88,7 +86,9 @@ impl Applier {
             .filter(|action| !self.proposed.contains(action))
             .cloned()
             .collect();
-        let mut results = declare(&self.client, &self.source, &new).await?;
+        let mut target = Target::new(self.client.clone(), false).await?;
+        let mut results = target.declare(&self.source, &new).await?;
+
         self.await_writes().await?;
         let gone = self
             .node
@@ -98,8 +98,15 @@ impl Applier {
             .into_iter()
             .map(|command| command.action)
             .collect();
-        results.extend(declare(&self.client, &self.source, &deletions).await?);
+        results.extend(target.declare(&self.source, &deletions).await?);
         self.proposed = actions;
+
+        // The ledger keeps no waiting request of a Pod, so these are proposed each time.
+        let floating = input.list_floating_actions(&declared);
+        let floated = target.declare(&self.source, &floating).await?;
+        let moved = floated.iter().filter(|result| result.changed).count();
+        results.extend(floated);
+
         let (refused, accepted): (Vec<_>, Vec<_>) = results.into_iter().partition(is_refused);
         // For example, that a deleted pool is retired until its last address is released.
         accepted
@@ -113,7 +120,7 @@ impl Applier {
         Ok(Outcome {
             objects: plan.declared.len(),
             refused,
-            proposed: new.len() + deletions.len(),
+            proposed: new.len() + deletions.len() + moved,
         })
     }
 

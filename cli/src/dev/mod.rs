@@ -297,9 +297,10 @@ impl DevRun {
 /// The ledger's contents once the files are applied.
 struct Overview {
     revision: u64,
-    tables: [(&'static str, String); 4],
+    tables: Vec<(&'static str, String)>,
     reservations: Vec<v1::Reservation>,
     egresses: Vec<v1::Egress>,
+    has_floating_ips: bool,
 }
 
 impl Overview {
@@ -310,7 +311,10 @@ impl Overview {
         let (_, nodes) = commands::fetch_nodes(client, "", reading).await?;
         let (_, egresses) =
             commands::fetch_egresses(client, v1::ListEgressesRequest::default(), reading).await?;
-        let tables = [
+        let all = v1::ListFloatingIpsRequest::default();
+        let (_, floating_ips) = commands::fetch_floating_ips(client, &all, reading).await?;
+
+        let mut tables = vec![
             ("POOLS", commands::build_table(&pools).to_string()),
             (
                 "RESERVATIONS",
@@ -319,7 +323,13 @@ impl Overview {
             ("NODES", commands::build_table(&nodes).to_string()),
             ("EGRESSES", commands::build_table(&egresses).to_string()),
         ];
+        if !floating_ips.is_empty() {
+            let table = commands::build_table(&floating_ips).to_string();
+            tables.push(("FLOATING IPS", table));
+        }
+
         Ok(Overview {
+            has_floating_ips: !floating_ips.is_empty(),
             revision: header.revision,
             tables,
             reservations,
@@ -369,6 +379,9 @@ impl Overview {
             .iter()
             .flat_map(|egress| &egress.addresses)
             .find_map(|it| it.node.clone());
+        if self.has_floating_ips {
+            print_lines("  holdfast floating list --watch")?;
+        }
         print_lines("  holdfast egress list --watch")?;
         print_lines(format_args!("  holdfast explain {explained}"))?;
         print_lines(format_args!(

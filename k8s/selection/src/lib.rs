@@ -23,4 +23,4 @@ pub use groups::Overlaps;
 pub use pod_selection::PodSelection;
 pub use precedence::ByDestination;
 pub use rules::Rule;
-pub use selection::{PodAddress, RunningPod, Selection};
+pub use selection::{PodAddress, RunningPod, Selection, is_floating_owner};

@@ -17,6 +17,7 @@ mod fabric;
 mod fencing;
 mod floating;
 mod floating_faults;
+mod floating_list;
 mod floating_peers;
 mod health;
 mod hosts;
@@ -45,7 +46,7 @@ mod witnesses;
 use std::process::ExitCode;
 
 use holdfast_e2e::case;
-use holdfast_e2e::lab::Lab;
+use holdfast_e2e::lab::{Lab, ROOTLESS};
 use holdfast_e2e::lan::{self, Case, Suite};
 
 const TRAFFIC: &[Case<Lab>] = &[
@@ -201,6 +202,8 @@ const FLOATING: &[Case<Lab>] = &[
     case!(floating_faults::a_service_never_leads_from_the_ip_to_its_node),
     case!(floating_faults::a_firewall_that_drops_inbound_connections_is_named),
     case!(floating_faults::a_bridge_without_hairpin_mode_is_named),
+    case!(floating_list::every_view_shows_a_dead_ip),
+    case!(floating_list::only_the_platforms_faults_count_for_the_alert),
     case!(bypass::it_is_never_green_and_moves_nothing),
     case!(bypass::a_tenant_cannot_fake_one),
     case!(bypass::untracked_packets_are_dropped_and_counted_on_every_node),
@@ -217,6 +220,19 @@ const TIMED: &[Case<Lab>] = &[
     case!(moves::more_than_30000_connections_survive_each_kind_of_move),
 ];
 
+/// One case for each kind of request that the agent makes of the kernel.
+const IN_USER_NAMESPACES: &[Case<Lab>] = &[
+    case!(sources::every_pod_leaves_by_every_node),
+    case!(sources::bandwidth_limits_what_pods_send),
+    case!(connections::all_survive_a_drain),
+    case!(connections::those_of_other_nodes_survive_a_power_cut),
+    case!(floating::every_path_has_the_documented_source),
+    case!(floating::it_follows_its_pod_by_bgp),
+    case!(operation::what_somebody_deletes_is_repaired),
+    case!(operation::cleanup_and_uninstall_leave_a_node_as_it_was),
+    case!(operation::an_agent_without_rights_over_the_network_says_so),
+];
+
 fn main() -> ExitCode {
     lan::main(vec![
         Suite::new("traffic", TRAFFIC),
@@ -225,6 +241,7 @@ fn main() -> ExitCode {
         // A fourth lab beside those would starve all of them on two cores.
         Suite::new("sites", SITES).alone(),
         Suite::new("one_to_one", FLOATING).alone(),
+        Suite::new(ROOTLESS, IN_USER_NAMESPACES).alone(),
         Suite::new("timed", TIMED).alone(),
     ])
 }

@@ -1,0 +1,251 @@
+//! `holdfast status`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use clap::Args;
+use holdfast_api::{ClientError, v1};
+use holdfast_server::wire::words::counted;
+
+use super::arguments::{ClientArguments, ReadOptions};
+use super::output::{self, Json};
+use super::responses::Responses;
+use super::{floating, kubernetes, overview};
+use crate::failure::{Failure, join_escaped_lines};
+
+/// How long `status` waits for the other endpoints once one has answered. A hanging endpoint costs
+/// this much.
+const GRACE: Duration = Duration::from_secs(3);
+/// How many floating IPs that do not work are named without `--all`.
+const FAILING_LISTED_MAX: usize = 3;
+
+const HEADERS: [&str; 11] = [
+    "REPLICA",
+    "ENDPOINT",
+    "ROLE",
+    "TERM",
+    "APPLIED",
+    "LAG",
+    "SNAPSHOT",
+    "REVISION",
+    "DIGEST",
+    "FREE DISK",
+    "CLUSTER-VERSION",
+];
+
+type Statuses = Responses<v1::StatusResponse>;
+
+/// See `holdfast status --help`.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct StatusArgs {
+    /// List every problem object and floating IP that does not work, instead of three per category
+    #[arg(long)]
+    all: bool,
+}
+
+/// Runs the subcommand.
+pub async fn run(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Failure> {
+    let mut statuses = Responses::query_all_with_grace(GRACE, arguments, async |client| {
+        client.status(v1::StatusRequest {}).await
+    })
+    .await?;
+
+    let clusters = group_by_cluster(&statuses);
+    if clusters.len() > 1 {
+        print_replicas(arguments, &statuses)?;
+        let clusters = clusters.into_iter().collect();
+        return Err(ClientError::SeveralClusters { clusters }.into());
+    }
+
+    let floating_ips = fetch_floating_ips(&statuses).await;
+    if !arguments.is_table_output() {
+        let failing = floating_ips.iter().filter(|ip| floating::is_failing(ip));
+        let failing = failing.map(Json::from_message).collect();
+        statuses.failing_floating_ips = (!floating_ips.is_empty()).then_some(failing);
+        return print_replicas(arguments, &statuses);
+    }
+
+    let mut ids = statuses.answered.iter().map(|(_, it)| &it.cluster_id);
+    let id = ids.find(|id| !id.is_empty());
+    let id = id.map_or("not formed yet", String::as_str);
+    output::print_line(format_args!("cluster {id}"))?;
+
+    print_replicas(arguments, &statuses)?;
+    print_versions(&statuses)?;
+    print_certificate_expiry(&statuses)?;
+    if let Some((_, newest)) = find_newest(&statuses) {
+        print_summary(newest, &floating_ips, args)?;
+    }
+
+    for (_, status) in &statuses.answered {
+        print_problems(status, args)?;
+    }
+    warn_of_terminating_claims(arguments, &statuses.answered).await
+}
+
+/// The endpoints of each Raft cluster.
+fn group_by_cluster(statuses: &Statuses) -> BTreeMap<String, Vec<String>> {
+    let mut clusters: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (endpoint, status) in &statuses.answered {
+        if !status.cluster_id.is_empty() && !status.members.is_empty() {
+            let endpoints = clusters.entry(status.cluster_id.clone()).or_default();
+            endpoints.push(endpoint.clone());
+        }
+    }
+    clusters
+}
+
+fn find_newest(statuses: &Statuses) -> Option<&(String, v1::StatusResponse)> {
+    let all = statuses.answered.iter();
+    all.max_by_key(|(_, status)| status.applied_index)
+}
+
+/// `status` must be quick without a quorum, so this asks one replica that has just answered, for
+/// its local state. Only a leader whose bridge works knows more than its ledger.
+async fn fetch_floating_ips(statuses: &Statuses) -> Vec<v1::FloatingIpStatus> {
+    let working = statuses.answered.iter().find(|(_, status)| {
+        let bridge = status.kubernetes.as_ref();
+        bridge.is_some_and(|bridge| bridge.phase == "working")
+    });
+    let Some((endpoint, status)) = working.or_else(|| find_newest(statuses)) else {
+        return Vec::new();
+    };
+
+    // A replica whose disk hangs cannot read its ledger, and says so in its warnings.
+    if status.ledger.is_none() {
+        return Vec::new();
+    }
+
+    let mut request = floating::build_request(Vec::new());
+    request.is_ledger_only = working.is_none();
+    let client = statuses.client(endpoint).clone().with_timeout(GRACE);
+    match floating::fetch(&client, &request, ReadOptions { stale: true }).await {
+        Ok((_, items)) => items,
+        Err(error) => {
+            output::eprint_line(format_args!("cannot list the floating IPs: {error}"));
+            Vec::new()
+        }
+    }
+}
+
+fn print_replicas(arguments: &ClientArguments, statuses: &Statuses) -> Result<(), Failure> {
+    let committed = statuses.answered.iter().map(|(_, it)| it.committed_index);
+    let committed = committed.max().unwrap_or_default();
+
+    statuses.print(arguments, &HEADERS, |endpoint, status| {
+        let rules = status.rules.clone().unwrap_or_default();
+        let snapshot = status.snapshot_index.map(|index| index.to_string());
+        vec![
+            status.name.clone(),
+            endpoint.to_owned(),
+            status.role.clone(),
+            status.term.to_string(),
+            status.applied_index.to_string(),
+            committed.saturating_sub(status.applied_index).to_string(),
+            snapshot.unwrap_or_default(),
+            status.revision.to_string(),
+            status.digest.chars().take(16).collect(),
+            ByteSize(status.free_disk_bytes).to_string(),
+            format!("{}/{}", rules.in_force, rules.known),
+        ]
+    })
+}
+
+/// Prints a line for each build, with the replicas that run it.
+fn print_versions(statuses: &Statuses) -> Result<(), Failure> {
+    let mut builds: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (_, status) in &statuses.answered {
+        let commit = if status.commit.is_empty() {
+            "unknown"
+        } else {
+            &status.commit
+        };
+        let build = format!("{} (commit {commit})", status.version);
+        builds.entry(build).or_default().push(&status.name);
+    }
+
+    builds.iter().try_for_each(|(build, names)| {
+        output::print_line(format_args!("version {build}: {}", names.join(", ")))
+    })
+}
+
+fn print_certificate_expiry(statuses: &Statuses) -> Result<(), Failure> {
+    let expiries = statuses
+        .answered
+        .iter()
+        .filter_map(|(_, it)| Some((it.certificate_expires.as_ref()?, &it.name)));
+
+    let Some((at, name)) = expiries.min() else {
+        return Ok(());
+    };
+    output::print_line(format_args!(
+        "earliest certificate expiry: {at} (replica {name})"
+    ))
+}
+
+fn print_summary(
+    status: &v1::StatusResponse,
+    floating_ips: &[v1::FloatingIpStatus],
+    args: StatusArgs,
+) -> Result<(), Failure> {
+    let listed_max = if args.all {
+        usize::MAX
+    } else {
+        FAILING_LISTED_MAX
+    };
+    let mut lines = overview::summary_lines(status);
+    lines.extend(overview::summarize_floating_ips(floating_ips, listed_max));
+
+    if status.lost_pod_addresses > 0 {
+        let addresses = counted(status.lost_pod_addresses, "address is", "addresses are");
+        lines.push(format!(
+            "{addresses} kept for Pods that were deleted but may still be running"
+        ));
+    }
+    if status.set_aside_addresses > 0 {
+        let addresses = counted(status.set_aside_addresses, "address is", "addresses are");
+        lines.push(format!(
+            "{addresses} set aside for absent owners: see `holdfast set-aside list`"
+        ));
+    }
+    output::print_lines(join_escaped_lines(&lines))
+}
+
+/// Prints what one replica reports of the cluster version, its bridge and itself.
+fn print_problems(status: &v1::StatusResponse, args: StatusArgs) -> Result<(), Failure> {
+    for held_back in status.rules.iter().flat_map(|rules| &rules.held_back) {
+        output::print_line(format_args!(
+            "cluster version upgrade is blocked: {held_back}"
+        ))?;
+    }
+
+    if let Some(bridge) = &status.kubernetes {
+        let shown = if args.all {
+            bridge.clone()
+        } else {
+            kubernetes::truncate_lists(bridge)
+        };
+        kubernetes::print_bridge_status(&shown, &status.name)?;
+    }
+
+    for warning in &status.warnings {
+        output::print_line(format_args!("warning from {}: {warning}", status.name))?;
+    }
+    Ok(())
+}
+
+/// Replicas of 0.4.0, and those without self-repair, do not report such PVCs themselves.
+async fn warn_of_terminating_claims(
+    arguments: &ClientArguments,
+    statuses: &[(String, v1::StatusResponse)],
+) -> Result<(), Failure> {
+    for finding in arguments.find_terminating_claims().await? {
+        let mut warnings = statuses.iter().flat_map(|(_, status)| &status.warnings);
+        if !warnings.any(|warning| warning.contains(&finding.found)) {
+            let remedy = finding.todo.unwrap_or_default();
+            output::print_line(format_args!("warning: {}; {remedy}", finding.found))?;
+        }
+    }
+    Ok(())
+}
