@@ -11,5 +11,6 @@ fn main() -> std::process::ExitCode {
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 
+    holdfast_server::version::set_commit(env!("BUILD_COMMIT"));
     holdfast_cli::main()
 }

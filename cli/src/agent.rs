@@ -461,7 +461,7 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
     info!(
         node,
         version = env!("CARGO_PKG_VERSION"),
-        commit = holdfast_server::version::COMMIT,
+        commit = holdfast_server::version::read_commit(),
         "started"
     );
     let may_remove_gateway = args.gateway.egress_gateway && args.egress_after_removal == "pass";

@@ -28,7 +28,7 @@ use holdfast_server::{config, serve, version};
 use failure::Failure;
 
 #[derive(Debug, Parser)]
-#[command(name = "holdfast", version = version::LONG, max_term_width = 110)]
+#[command(name = "holdfast", version = version::describe_build(), max_term_width = 110)]
 #[command(about = help::ABOUT, long_about = help::LONG_ABOUT)]
 struct Holdfast {
     #[command(subcommand)]

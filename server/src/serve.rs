@@ -23,7 +23,7 @@ use crate::error::Error;
 use crate::metrics::MetricsServer;
 use crate::security::tls_peer_connector;
 use crate::traces::Exporter;
-use crate::version::COMMIT;
+use crate::version::read_commit;
 use crate::watchdog::Watchdog;
 use crate::{bootstrap_guard, grpc, logging, self_repair};
 
@@ -116,7 +116,7 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
         .map_err(|error| Error::Replica(error.to_string()))?;
     let _watchdog = Watchdog::start(node.clone())?;
     logging::time_writes(node.store().operations());
-    info!(replica = %name, listen = %config.listen, version = env!("CARGO_PKG_VERSION"), commit = COMMIT, "started");
+    info!(replica = %name, listen = %config.listen, version = env!("CARGO_PKG_VERSION"), commit = read_commit(), "started");
     let (stop, mut stopping) = watch::channel(false);
     // An error means that the sender is gone, which also stops the server.
     let stopped = Box::pin(async move { drop(stopping.wait_for(|stop| *stop).await) });

@@ -308,6 +308,8 @@ fn a_new_cluster_has_no_rollback_window_and_shows_its_commit() {
         }
         assert!(Instant::now() < deadline, "{status}");
     };
+    assert_eq!(status["commit"], env!("BUILD_COMMIT"));
+
     let build = format!(
         "{} (commit {})",
         env!("CARGO_PKG_VERSION"),

@@ -402,7 +402,7 @@ impl<R: Replica> Service for ClusterService<R> {
             name: status.name,
             id: format_node_id(status.node),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            commit: crate::version::COMMIT.to_owned(),
+            commit: crate::version::read_commit().to_owned(),
             role: role_name(status.role).to_owned(),
             term: status.term,
             leader: status.leader.map(|leader| leader.name),

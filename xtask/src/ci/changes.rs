@@ -30,6 +30,7 @@ const FIRST_TIER_ONLY: &[&str] = &[
 const HARNESS: &[&str] = &["tests/e2e/src", "tests/support"];
 /// The simulations run libraries, without the binary or anything around it.
 const NOT_SIMULATED: &[&str] = &[
+    "build.rs",
     "cli",
     "deploy",
     "server",

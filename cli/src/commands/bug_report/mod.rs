@@ -97,7 +97,7 @@ pub async fn run(arguments: &ClientArguments, args: BugReportArgs) -> Result<(),
     let logs = args.logs.select_logs(&parts);
     let mut archive = Archive::new(file, name, now, redactor);
 
-    let about = json!({"client": version::LONG, "collectedAt": now});
+    let about = json!({"client": version::describe_build(), "collectedAt": now});
     archive.add_json("version.json", about)?;
     for part in parts {
         match part.content {
