@@ -63,8 +63,8 @@ enum Task {
     Kernel(TestArgs),
     /// Test tier: real kubelets, containerd and CNI plugins
     Kubelet(TestArgs),
-    /// Test tier: upgrades from the releases, also by Helm on real kubelets, and to a simulated
-    /// next one
+    /// Test tier: upgrades from the last two releases, also by Helm on real kubelets, and to a
+    /// simulated next one. With --ignored, from the older releases
     Upgrade(TestArgs),
     /// Test tier: push the artifacts of `dist` to a registry on loopback, and install from there
     Registry(TestArgs),
@@ -162,7 +162,7 @@ fn run() -> Result<()> {
         Task::Egress(it) => tiers::EGRESS.run(sh, &it.args),
         Task::Kernel(it) => tiers::KERNEL.run(sh, &it.args),
         Task::Kubelet(it) => tiers::KUBELET.run(sh, &it.args),
-        Task::Upgrade(it) => tiers::UPGRADE.run(sh, &it.args),
+        Task::Upgrade(it) => test_upgrades(sh, &it.args),
         Task::Addons(it) => tiers::ADDONS.run(sh, &it.args),
         Task::Cni { name, test } => name.tier().run(sh, &test.args),
         Task::Registry(it) => tiers::REGISTRY.run(sh, &it.args),
@@ -213,6 +213,18 @@ fn open_checkout() -> Result<Shell> {
             .expect("xtask is in the workspace"),
     );
     Ok(sh)
+}
+
+fn test_upgrades(sh: &Shell, args: &[String]) -> Result<()> {
+    let needs_older_releases = args
+        .iter()
+        .any(|arg| arg == "--ignored" || arg == "--include-ignored");
+    if needs_older_releases {
+        prerequisites::check(tiers::UPGRADE_FROM_OLDER.prerequisites)?;
+        tools::install(sh, tiers::UPGRADE_FROM_OLDER.tools)?;
+    }
+
+    tiers::UPGRADE.run(sh, args)
 }
 
 fn soak(sh: &Shell, only: Option<&str>, args: &[String]) -> Result<()> {

@@ -25,9 +25,8 @@ pub fn check(sh: &Shell, commit: &str) -> Result<()> {
         .read_file(format!("tests/compat/releases/{recorded}/paths.rs"))
         .with_context(|| {
             format!(
-                "{commit} is no release: expected one of {} {}",
-                releases::LAST,
-                releases::OLDER
+                "{commit} is no release: expected one of {}",
+                releases::list_commits().join(" ")
             )
         })?;
 

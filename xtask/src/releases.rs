@@ -9,8 +9,18 @@ use crate::build;
 
 /// The commit of the last release.
 pub const LAST: &str = "35af071";
-/// The commits of the releases before it, separated by spaces.
-pub const OLDER: &str = "dfcd73b 9183eb3 727ea03 9f02e8c";
+/// The commit of the release before it.
+pub const PREVIOUS: &str = "dfcd73b";
+/// The commits of the releases before these two, separated by spaces.
+pub const OLDER: &str = "9183eb3 727ea03 9f02e8c";
+
+/// Lists the commits of all releases, the last one first.
+pub fn list_commits() -> Vec<&'static str> {
+    [LAST, PREVIOUS]
+        .into_iter()
+        .chain(OLDER.split(' '))
+        .collect()
+}
 
 /// Unpacks a release into a new directory, and returns a shell there.
 ///

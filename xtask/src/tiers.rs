@@ -280,7 +280,7 @@ pub const UPGRADE: Tier = Tier {
         Tool::Containerd,
         Tool::DebianPlugins,
         Tool::LastRelease,
-        Tool::OlderReleases,
+        Tool::PreviousRelease,
     ],
     build: |sh| build::build_next_release(sh).and_then(|()| image::build_test_image(sh)),
 };
@@ -291,6 +291,19 @@ pub const UPGRADE_FROM_LAST: Tier = Tier {
     prerequisites: &[READELF],
     tools: &[Tool::LastRelease],
     build: |_| Ok(()),
+    ..UPGRADE
+};
+
+/// The ignored tests of the upgrade tier, which need the releases before the last two.
+pub const UPGRADE_FROM_OLDER: Tier = Tier {
+    tools: &[
+        Tool::Kubernetes,
+        Tool::Helm4,
+        Tool::Etcd,
+        Tool::Containerd,
+        Tool::DebianPlugins,
+        Tool::OlderReleases,
+    ],
     ..UPGRADE
 };
 

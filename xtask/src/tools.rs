@@ -52,7 +52,9 @@ pub enum Tool {
     CargoFuzz,
     /// The last release of Holdfast, built from this repository's history
     LastRelease,
-    /// The releases before that one
+    /// The release before that one
+    PreviousRelease,
+    /// The releases before those two
     #[value(alias = "released")]
     OlderReleases,
 }
@@ -82,6 +84,7 @@ impl Tool {
             Tool::Cilium => cnis::CILIUM,
             Tool::CargoFuzz => "cargo-fuzz@0.13.2",
             Tool::LastRelease => releases::LAST,
+            Tool::PreviousRelease => releases::PREVIOUS,
             Tool::OlderReleases => releases::OLDER,
         }
     }
@@ -180,7 +183,7 @@ impl Tool {
                     out.join("cargo-fuzz"),
                 )?)
             }
-            Tool::LastRelease | Tool::OlderReleases => self
+            Tool::LastRelease | Tool::PreviousRelease | Tool::OlderReleases => self
                 .pin()
                 .split(' ')
                 .try_for_each(|commit| releases::install(sh, commit, work, out)),
@@ -211,7 +214,7 @@ pub fn install(sh: &Shell, tools: &[Tool]) -> Result<()> {
     for tool in tools {
         let mut hasher = DefaultHasher::new();
         tool.pin().hash(&mut hasher);
-        if let Tool::LastRelease | Tool::OlderReleases = tool {
+        if let Tool::LastRelease | Tool::PreviousRelease | Tool::OlderReleases = tool {
             // This script packs their images.
             include_str!("../../deploy/image").hash(&mut hasher);
         }

@@ -19,7 +19,7 @@ pub fn check(sh: &Shell) -> Result<()> {
         .iter()
         .filter_map(|it| it.split_once(" (commit "))
         .collect();
-    for commit in releases::OLDER.split(' ').chain([releases::LAST]) {
+    for commit in releases::list_commits() {
         let is_listed = released
             .iter()
             .any(|(_, listed)| listed.starts_with(commit));

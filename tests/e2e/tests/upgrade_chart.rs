@@ -21,19 +21,23 @@ const NETWORK: &str =
 
 fn main() -> ExitCode {
     lan::main_serially(vec![
-        Suite::new::<Site>("chart-first", &[case!(async the_first_release_with_ipam)]),
+        // `cargo xtask ci --full --release` runs those of the releases before the last two.
+        Suite::new::<Site>("chart-first", &[case!(async the_first_release_with_ipam)]).ignored(),
         Suite::new::<Site>(
             "chart-pod-network",
             &[case!(async the_first_release_in_the_pod_network)],
-        ),
+        )
+        .ignored(),
         Suite::new::<Site>(
             "chart-second",
             &[case!(async the_second_release_on_local_storage_with_helm_4)],
-        ),
+        )
+        .ignored(),
         Suite::new::<Site>(
             "chart-third",
             &[case!(async the_third_release_on_local_storage)],
-        ),
+        )
+        .ignored(),
         Suite::new::<Site>(
             "chart-fourth",
             &[case!(async the_fourth_release_on_local_storage)],

@@ -22,7 +22,7 @@ use xshell::Shell;
 
 use self::changes::Tree;
 use self::progress::{Pass, Progress};
-use self::steps::Step;
+use self::steps::{Scope, Step};
 use self::times::{Stopwatch, Table};
 use crate::{build, seed};
 
@@ -30,11 +30,15 @@ use crate::{build, seed};
 const MAIN_SEED: u64 = 1;
 
 #[derive(Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct Ci {
     /// Then run all other tests too, and use a fresh seed. This resumes a full run that has failed
     /// or was interrupted
     #[arg(long)]
     full: bool,
+    /// Then also upgrade from the releases before the last two, as a release must
+    #[arg(long, requires = "full", conflicts_with = "since")]
+    release: bool,
     /// Skip the tiers that no difference between this commit and the working tree can affect
     #[arg(long, value_name = "COMMIT")]
     since: Option<String>,
@@ -79,13 +83,23 @@ impl Ci {
         let mut table = Table::default();
         let outcome = self.run_steps(
             sh,
-            &steps::list(self.full),
+            &steps::list(self.choose_scope()),
             since.as_ref(),
             &mut progress,
             &mut table,
         );
         println!("\n{table}");
         outcome
+    }
+
+    fn choose_scope(&self) -> Scope {
+        if self.release {
+            Scope::Release
+        } else if self.full {
+            Scope::Full
+        } else {
+            Scope::Main
+        }
     }
 
     fn open_progress(

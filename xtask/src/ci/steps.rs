@@ -10,7 +10,7 @@ use xshell::{Cmd, Shell, cmd};
 use super::changes::Inputs;
 use super::main_tests::{self, MAIN_TESTS};
 use crate::dist::Dist;
-use crate::tiers::{self, EGRESS, FLEET, KERNEL, REGISTRY, Tier};
+use crate::tiers::{self, EGRESS, FLEET, KERNEL, REGISTRY, Tier, UPGRADE_FROM_OLDER};
 use crate::tools::{self, Tool};
 use crate::{build, lint, prerequisites, released_crates, releases};
 
@@ -36,10 +36,18 @@ impl Step {
     }
 }
 
-/// Lists the steps, with the cheap checks first. The full run begins with the main run.
-pub fn list(is_full: bool) -> Vec<Step> {
+/// How much a run tests. Each begins with the steps of the one before it.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Scope {
+    Main,
+    Full,
+    Release,
+}
+
+/// Lists the steps, with the cheap checks first.
+pub fn list(scope: Scope) -> Vec<Step> {
     let mut steps = list_main_steps();
-    if is_full {
+    if scope >= Scope::Full {
         steps.push(Step::new("first tier, sampled", Inputs::AllFiles, |sh| {
             Ok(configure_first_tier(sh).run()?)
         }));
@@ -48,6 +56,13 @@ pub fn list(is_full: bool) -> Vec<Step> {
             released_crates::check(sh, releases::LAST)
         }));
         steps.extend(tiers::ALL.into_iter().flat_map(list_remaining_steps));
+    }
+    if scope == Scope::Release {
+        steps.push(Step::new(
+            "upgrade, older releases",
+            Inputs::Tiers(vec![&UPGRADE_FROM_OLDER]),
+            run_older_upgrades,
+        ));
     }
     steps
 }
@@ -230,6 +245,11 @@ fn run_remaining_tests(sh: &Shell, tier: &Tier) -> Result<()> {
         .args(["--", THREADS])
         .args(skipped)
         .run()?)
+}
+
+fn run_older_upgrades(sh: &Shell) -> Result<()> {
+    prerequisites::install(sh, UPGRADE_FROM_OLDER.prerequisites)?;
+    UPGRADE_FROM_OLDER.run(sh, &[THREADS, "--ignored"].map(str::to_owned))
 }
 
 /// Runs every step of the benchmark with 20 agents on the debug build. Its figures are not checked.

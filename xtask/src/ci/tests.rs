@@ -10,6 +10,7 @@ use super::main_tests::MAIN_TESTS;
 use super::*;
 use crate::open_checkout;
 use crate::tiers::{self, APISERVER, EGRESS, FAULTS};
+use crate::tools::Tool;
 
 #[test]
 fn every_test_is_in_the_first_tier_or_in_a_step_of_the_full_run() {
@@ -52,7 +53,7 @@ fn every_test_is_in_the_first_tier_or_in_a_step_of_the_full_run() {
         }
     }
 
-    let remaining = steps::list(true).split_off(steps::list(false).len());
+    let remaining = steps::list(Scope::Full).split_off(steps::list(Scope::Main).len());
     for tier in tiers::ALL {
         assert!(
             remaining.iter().any(|step| step.name.contains(tier.name)),
@@ -60,6 +61,30 @@ fn every_test_is_in_the_first_tier_or_in_a_step_of_the_full_run() {
             tier.name
         );
     }
+}
+
+#[test]
+fn only_the_run_of_a_release_builds_the_releases_before_the_last_two() {
+    let count_steps_with_older_releases = |ci: Ci| {
+        let steps = steps::list(ci.choose_scope());
+        let tiers = steps.iter().flat_map(|step| match &step.inputs {
+            Inputs::Tiers(tiers) => tiers.as_slice(),
+            _ => &[],
+        });
+        tiers
+            .flat_map(|tier| tier.tools)
+            .filter(|tool| matches!(tool, Tool::OlderReleases))
+            .count()
+    };
+
+    assert_eq!(count_steps_with_older_releases(FULL), 0);
+    assert_eq!(
+        count_steps_with_older_releases(Ci {
+            release: true,
+            ..FULL
+        }),
+        1
+    );
 }
 
 #[test]
@@ -184,6 +209,7 @@ impl Repository {
 
 const FULL: Ci = Ci {
     full: true,
+    release: false,
     since: None,
     restart: false,
     step: None,

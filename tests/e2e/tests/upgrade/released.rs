@@ -168,8 +168,15 @@ async fn the_last_release_saves_a_backup_of_this_build() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_previous_release_saves_a_backup_of_this_build() {
+    let [.., previous, _last] = Release::ALL;
+    back_up_with(previous).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "`cargo xtask ci --full --release` runs it"]
 async fn each_older_release_saves_a_backup_of_this_build() {
-    let [older @ .., _last] = Release::ALL;
+    let [older @ .., _previous, _last] = Release::ALL;
     for release in older {
         back_up_with(release).await;
     }
@@ -186,16 +193,30 @@ async fn the_last_release_returns_in_a_rollback() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_previous_release_is_upgraded() {
+    let [.., previous, _last] = Release::ALL;
+    upgrade_from(previous).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "`cargo xtask ci --full --release` runs it"]
 async fn each_older_release_is_upgraded() {
-    let [older @ .., _last] = Release::ALL;
+    let [older @ .., _previous, _last] = Release::ALL;
     for release in older {
         upgrade_from(release).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_previous_release_returns_in_a_rollback() {
+    let [.., previous, _last] = Release::ALL;
+    roll_back_to(previous).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "`cargo xtask ci --full --release` runs it"]
 async fn each_older_release_returns_in_a_rollback() {
-    let [older @ .., _last] = Release::ALL;
+    let [older @ .., _previous, _last] = Release::ALL;
     for release in older {
         roll_back_to(release).await;
     }

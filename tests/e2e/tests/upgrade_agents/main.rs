@@ -32,6 +32,8 @@ fn main() -> ExitCode {
     let gateway: &[Case<Lab>] = &[
         case!(the_last_release_works_in_every_mix),
         case!(the_fourth_release_works_in_every_mix),
+    ];
+    let oldest: &[Case<Lab>] = &[
         case!(the_third_release_works_in_every_mix),
         case!(the_second_release_works_in_every_mix),
         case!(the_first_release_works_in_every_mix),
@@ -51,10 +53,12 @@ fn main() -> ExitCode {
         Suite::new("gateway", gateway),
         Suite::new("last-ipam", last),
         Suite::new("fourth-ipam", fourth),
-        Suite::new("third-ipam", third),
-        Suite::new("second-ipam", second),
-        Suite::new("first-ipam", first),
         Suite::new("fourth-nat", one_to_one).alone(),
+        // `cargo xtask ci --full --release` runs those of the releases before the last two.
+        Suite::new("oldest", oldest).ignored(),
+        Suite::new("third-ipam", third).ignored(),
+        Suite::new("second-ipam", second).ignored(),
+        Suite::new("first-ipam", first).ignored(),
     ])
 }
 
