@@ -1,4 +1,4 @@
-//! Which files have changed, and which tiers they can affect. A file that no rule here names
+//! Which files have changed, and which steps they can affect. A file that no rule here names
 //! affects all of them.
 
 use std::fmt::{self, Display, Formatter};
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use xshell::{Shell, cmd};
 
 use crate::tiers::{self, SIMULATION, Tier};
+use crate::tools::Tool;
 
 /// Only the lints and `cargo test --workspace` read these.
 const FIRST_TIER_ONLY: &[&str] = &[
@@ -16,18 +17,21 @@ const FIRST_TIER_ONLY: &[&str] = &[
     ".github",
     "clippy.toml",
     "deny.toml",
-    "docs/images",
     "fuzz",
+    "tests/compat",
+];
+/// The folders of tests that are not below a `src`, and that no library needs.
+const LIBRARY_TESTS: &[&str] = &[
     "k8s/manifests/tests",
     "listener/tests",
     "node/announce/tests",
     "node/cni/tests",
     "raft/tests",
+    "statemachine/tests",
     "tests/cli",
-    "tests/compat",
 ];
 /// The test code that the system tiers share.
-const HARNESS: &[&str] = &["tests/e2e/src", "tests/support"];
+const HARNESS: &str = "tests/e2e/src";
 /// The simulations run libraries, without the binary or anything around it.
 const NOT_SIMULATED: &[&str] = &[
     "build.rs",
@@ -76,8 +80,34 @@ impl Display for Tree {
 /// The files on which a step's result depends.
 pub enum Inputs {
     AllFiles,
+    /// All files but the documentation.
+    Code,
+    /// The product, and the tests that `cargo test --workspace` runs.
+    FirstTier,
+    /// The code without its tests.
+    Libraries,
     /// The product, and the tests of these tiers.
     Tiers(Vec<&'static Tier>),
+}
+
+impl Inputs {
+    pub fn contains_file(&self, sh: &Shell, file: &Path) -> Result<bool> {
+        let is_code = !is_documentation(file);
+        Ok(match self {
+            Inputs::AllFiles => true,
+            Inputs::Code => is_code,
+            Inputs::FirstTier => is_code && !is_system_test(file),
+            Inputs::Libraries => is_code && !is_system_test(file) && !is_library_test(file),
+            Inputs::Tiers(tiers) => {
+                for tier in tiers {
+                    if is_input(sh, file, tier)? {
+                        return Ok(true);
+                    }
+                }
+                false
+            }
+        })
+    }
 }
 
 /// Whether a step that passes with one tree can fail with another.
@@ -87,15 +117,10 @@ pub fn can_affect(
     Tree(after): &Tree,
     inputs: &Inputs,
 ) -> Result<bool> {
-    let Inputs::Tiers(tiers) = inputs else {
-        return Ok(before != after);
-    };
     let changed = cmd!(sh, "git diff-tree -r -z --name-only {before} {after}").read()?;
     for file in changed.split_terminator('\0') {
-        for tier in tiers {
-            if is_input(sh, Path::new(file), tier)? {
-                return Ok(true);
-            }
+        if inputs.contains_file(sh, Path::new(file))? {
+            return Ok(true);
         }
     }
     Ok(false)
@@ -103,40 +128,69 @@ pub fn can_affect(
 
 /// Whether a tier may depend on a file.
 pub fn is_input(sh: &Shell, file: &Path, tier: &Tier) -> Result<bool> {
-    let is_under = |paths: &[&str]| paths.iter().any(|path| file.starts_with(path));
-
-    // Any package can turn on a feature of a dependency for the whole workspace.
-    if file.ends_with("Cargo.toml") || is_under(tier.sources) {
+    if is_manifest(file) || is_under(file, tier.sources) {
         return Ok(true);
     }
-    if is_under(FIRST_TIER_ONLY) || tiers::ALL.iter().any(|other| is_under(other.sources)) {
+    if is_under(file, FIRST_TIER_ONLY)
+        || is_library_test(file)
+        || tiers::ALL.iter().any(|other| is_under(file, other.sources))
+    {
         return Ok(false);
     }
 
-    let is_page = file.extension().is_some_and(|extension| extension == "md");
     if tier.name == SIMULATION.name {
-        return Ok(!is_page && !is_under(NOT_SIMULATED));
+        return Ok(!is_documentation(file) && !is_under(file, NOT_SIMULATED));
     }
-    if is_page {
+    if is_documentation(file) {
         is_named_by_tests(sh, file, tier)
     } else {
         Ok(true)
     }
 }
 
+fn is_under(file: &Path, paths: &[&str]) -> bool {
+    paths.iter().any(|path| file.starts_with(path))
+}
+
+/// Any package can turn on a feature of a dependency for the whole workspace.
+fn is_manifest(file: &Path) -> bool {
+    file.ends_with("Cargo.toml")
+}
+
+fn is_documentation(file: &Path) -> bool {
+    file.starts_with("docs") || file.extension().is_some_and(|extension| extension == "md")
+}
+
+/// The first tier runs a sample of the simulation, and no test of another tier.
+fn is_system_test(file: &Path) -> bool {
+    let mut system_tiers = tiers::ALL
+        .iter()
+        .filter(|tier| tier.name != SIMULATION.name);
+    !is_manifest(file) && system_tiers.any(|tier| is_under(file, tier.sources))
+}
+
+/// A module called `tests` is compiled only for its crate's own tests.
+fn is_library_test(file: &Path) -> bool {
+    let mut below_src = file.iter().skip_while(|name| *name != "src");
+    is_under(file, LIBRARY_TESTS) || below_src.any(|name| name == "tests" || name == "tests.rs")
+}
+
 /// System tests run the commands of the manual's pages, which they name by their whole path.
 fn is_named_by_tests(sh: &Shell, page: &Path, tier: &Tier) -> Result<bool> {
     const NO_MATCH: i32 = 1;
+
+    // The harness installs Holdfast by the manual, but only on kubelets.
+    let has_kubelets = tier
+        .tools
+        .iter()
+        .any(|tool| matches!(tool, Tool::Containerd));
+    let unused = (!has_kubelets).then_some("--exclude-dir=cluster");
+
     let literal = format!("{}\"", page.display());
     let search = cmd!(
         sh,
-        "grep --quiet --recursive --fixed-strings -e {literal} -- {HARNESS...}"
+        "grep --quiet --recursive --fixed-strings {unused...} -e {literal} -- {HARNESS}"
     );
-    Ok(search
-        .args(tier.sources)
-        .ignore_status()
-        .output()?
-        .status
-        .code()
-        != Some(NO_MATCH))
+    let status = search.args(tier.sources).ignore_status().output()?.status;
+    Ok(status.code() != Some(NO_MATCH))
 }

@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `steps` | what the main run and the full run do, in their order |
 //! | `main_tests` | the system tests of the main run |
-//! | `changes` | which files have changed, and which tiers they can affect |
+//! | `page_tests` | the tests of the first tier that read Markdown pages |
+//! | `changes` | which files have changed, and which steps they can affect |
 //! | `progress` | the steps that an unfinished full run has passed |
 //! | `times` | wall and CPU time |
 
 mod changes;
 mod main_tests;
+mod page_tests;
 mod progress;
 mod steps;
 mod times;
@@ -39,7 +41,7 @@ pub struct Ci {
     /// Then also upgrade from the releases before the last two, as a release must
     #[arg(long, requires = "full", conflicts_with = "since")]
     release: bool,
-    /// Skip the tiers that no difference between this commit and the working tree can affect
+    /// Skip the steps that no difference between this commit and the working tree can affect
     #[arg(long, value_name = "COMMIT")]
     since: Option<String>,
     /// Start the full run from its first step, instead of resuming it

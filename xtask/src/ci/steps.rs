@@ -9,6 +9,7 @@ use xshell::{Cmd, Shell, cmd};
 
 use super::changes::Inputs;
 use super::main_tests::{self, MAIN_TESTS};
+use super::page_tests;
 use crate::dist::Dist;
 use crate::tiers::{self, EGRESS, FLEET, KERNEL, REGISTRY, Tier, UPGRADE_FROM_OLDER};
 use crate::tools::{self, Tool};
@@ -48,11 +49,11 @@ pub enum Scope {
 pub fn list(scope: Scope) -> Vec<Step> {
     let mut steps = list_main_steps();
     if scope >= Scope::Full {
-        steps.push(Step::new("first tier, sampled", Inputs::AllFiles, |sh| {
+        steps.push(Step::new("first tier, sampled", Inputs::FirstTier, |sh| {
             Ok(configure_first_tier(sh).run()?)
         }));
-        steps.push(Step::new("rustdoc", Inputs::AllFiles, lint::run_rustdoc));
-        steps.push(Step::new("released crates", Inputs::AllFiles, |sh| {
+        steps.push(Step::new("rustdoc", Inputs::Libraries, lint::run_rustdoc));
+        steps.push(Step::new("released crates", Inputs::Libraries, |sh| {
             released_crates::check(sh, releases::LAST)
         }));
         steps.extend(tiers::ALL.into_iter().flat_map(list_remaining_steps));
@@ -70,11 +71,14 @@ pub fn list(scope: Scope) -> Vec<Step> {
 fn list_main_steps() -> Vec<Step> {
     let mut steps = vec![
         Step::new("quick lints", Inputs::AllFiles, lint::run_quick_lints),
-        Step::new("clippy", Inputs::AllFiles, lint::run_clippy),
-        Step::new("build", Inputs::AllFiles, |sh| {
+        Step::new("clippy", Inputs::Code, lint::run_clippy),
+        Step::new("build", Inputs::FirstTier, |sh| {
             Ok(cmd!(sh, "cargo test --workspace --locked --no-run").run()?)
         }),
-        Step::new("cargo test --workspace", Inputs::AllFiles, run_first_tier),
+        Step::new("pages", Inputs::AllFiles, |sh| {
+            page_tests::run(configure_first_tier(sh))
+        }),
+        Step::new("cargo test --workspace", Inputs::FirstTier, run_first_tier),
         Step::new(
             "packages and tools",
             Inputs::Tiers(main_tests::list_tiers()),

@@ -1,4 +1,5 @@
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -140,7 +141,14 @@ fn a_file_affects_the_tiers_that_use_it() {
         ("docs/multi-tenancy.md", "kubelet"),
         ("README.md", "apiserver kubelet"),
         ("CHANGELOG.md", ""),
+        ("docs/operations/runbooks.md", ""),
+        (
+            "docs/install.md",
+            &format!("kubelet {cnis} upgrade registry"),
+        ),
         ("tests/cli/help.rs", ""),
+        ("egress/src/routes/tests.rs", ""),
+        ("server/src/grpc/tests/a.rs", ""),
     ] {
         let affected = tiers::ALL
             .into_iter()
@@ -151,6 +159,60 @@ fn a_file_affects_the_tiers_that_use_it() {
             "{file}"
         );
     }
+}
+
+#[test]
+fn a_page_or_a_test_repeats_only_the_steps_that_read_it() {
+    let sh = open_checkout().unwrap();
+    let steps = steps::list(Scope::Release);
+
+    for (file, expected) in [
+        ("docs/concepts.md", "quick lints; pages"),
+        ("docs/images/terminal.svg", "quick lints; pages"),
+        (
+            "tests/e2e/tests/addons.rs",
+            "quick lints; clippy; pages; addons",
+        ),
+        (
+            "raft/src/fitness/tests.rs",
+            "quick lints; clippy; build; pages; cargo test --workspace; first tier, sampled",
+        ),
+    ] {
+        let repeated: Vec<&str> = steps
+            .iter()
+            .filter(|step| step.inputs.contains_file(&sh, Path::new(file)).unwrap())
+            .map(|step| step.name.as_str())
+            .collect();
+        assert_eq!(repeated.join("; "), expected, "{file}");
+    }
+
+    for file in ["raft/src/lib.rs", "benches/Cargo.toml"] {
+        for step in &steps {
+            let is_repeated = step.inputs.contains_file(&sh, Path::new(file)).unwrap();
+            assert!(is_repeated, "{file}: {}", step.name);
+        }
+    }
+}
+
+#[test]
+fn the_step_for_pages_has_each_module_of_the_first_tier_that_names_a_page() {
+    let sh = open_checkout().unwrap();
+    let pattern = r#"[."]md""#;
+    let files = cmd!(
+        sh,
+        "git grep --no-index --exclude-standard --files-with-matches -e {pattern} -- *tests*.rs :!tests/e2e"
+    )
+    .read()
+    .unwrap();
+
+    let modules: BTreeSet<&str> = files
+        .lines()
+        .filter_map(|file| {
+            let mut names = file.trim_end_matches(".rs").rsplit('/');
+            names.find(|name| !["mod", "tests"].contains(name))
+        })
+        .collect();
+    assert_eq!(modules, BTreeSet::from(page_tests::MODULES));
 }
 
 /// A git repository with three steps. Each fails while its tier's folder has the file `broken`.

@@ -1,0 +1,24 @@
+//! The tests of the first tier that read Markdown pages.
+//!
+//! They also run as a short step of their own, so that an edit of a page repeats only them.
+
+use anyhow::Result;
+use xshell::Cmd;
+
+/// Their modules.
+pub const MODULES: [&str; 8] = [
+    "ci",
+    "citations",
+    "documented_commands",
+    "generated",
+    "help",
+    "limits",
+    "reference",
+    "verbs",
+];
+
+/// Runs only these tests with the first tier's command.
+pub fn run(first_tier: Cmd<'_>) -> Result<()> {
+    let filters = MODULES.map(|module| format!("{module}::"));
+    Ok(first_tier.arg("--").args(filters).run()?)
+}
