@@ -14,9 +14,9 @@ env:
 
 jobs:
   full:
-    uses: ./.github/workflows/xtask.yaml
+    uses: ./.github/workflows/full.yaml
     with:
-      task: ci --full
+      release: true
 
   dist:
     strategy:

@@ -16,4 +16,8 @@ jobs:
         tier: [simulation, faults, apiserver, egress, kubelet]
     uses: ./.github/workflows/xtask.yaml
     with:
-      task: soak ${{ matrix.tier }}
+      name: soak-${{ matrix.tier }}
+      task: |
+        packages
+        soak ${{ matrix.tier }}
+      minutes: 330

@@ -12,4 +12,7 @@ jobs:
   ci:
     uses: ./.github/workflows/xtask.yaml
     with:
+      name: ci
       task: ci
+      cargo-cache: dev
+      minutes: 120

@@ -89,6 +89,8 @@ enum Task {
     Fuzz(fuzz::Fuzz),
     /// Run the lints, `cargo test --workspace` and the main system tests, or with --full all tests
     Ci(ci::Ci),
+    /// Print a seed and the steps of the full run, as the matrix of a workflow
+    Matrix(ci::Matrix),
     /// Type-check the crates of a release against today's libraries
     ReleasedCrates {
         /// The release
@@ -178,6 +180,7 @@ fn run() -> Result<()> {
         Task::Soak { tier, test } => soak(sh, tier.as_deref(), &test.args),
         Task::Fuzz(it) => it.run(sh),
         Task::Ci(it) => it.run(sh),
+        Task::Matrix(it) => it.run(sh),
         Task::ReleasedCrates { commit } => released_crates::check(sh, &commit),
         Task::Lint => lint::run(sh),
         Task::Tools { tools } => tools::install(

@@ -7,10 +7,12 @@
 //! | `page_tests` | the tests of the first tier that read Markdown pages |
 //! | `changes` | which files have changed, and which steps they can affect |
 //! | `progress` | the steps that an unfinished full run has passed |
+//! | `matrix` | the steps as the jobs of a workflow |
 //! | `times` | wall and CPU time |
 
 mod changes;
 mod main_tests;
+mod matrix;
 mod page_tests;
 mod progress;
 mod steps;
@@ -23,6 +25,7 @@ use clap::Args;
 use xshell::Shell;
 
 use self::changes::Tree;
+pub use self::matrix::Matrix;
 use self::progress::{Pass, Progress};
 use self::steps::{Scope, Step};
 use self::times::{Stopwatch, Table};

@@ -25,6 +25,8 @@ pub struct Step {
     pub name: String,
     pub inputs: Inputs,
     pub run: Box<Action>,
+    /// It installs or builds what later steps would otherwise install or build themselves.
+    pub only_prepares: bool,
 }
 
 impl Step {
@@ -33,6 +35,14 @@ impl Step {
             name: name.to_owned(),
             inputs,
             run: Box::new(run),
+            only_prepares: false,
+        }
+    }
+
+    fn mark_as_preparation(self) -> Step {
+        Step {
+            only_prepares: true,
+            ..self
         }
     }
 }
@@ -74,7 +84,8 @@ fn list_main_steps() -> Vec<Step> {
         Step::new("clippy", Inputs::Code, lint::run_clippy),
         Step::new("build", Inputs::FirstTier, |sh| {
             Ok(cmd!(sh, "cargo test --workspace --locked --no-run").run()?)
-        }),
+        })
+        .mark_as_preparation(),
         Step::new("pages", Inputs::AllFiles, |sh| {
             page_tests::run(configure_first_tier(sh))
         }),
@@ -83,12 +94,14 @@ fn list_main_steps() -> Vec<Step> {
             "packages and tools",
             Inputs::Tiers(main_tests::list_tiers()),
             install_main_tools,
-        ),
+        )
+        .mark_as_preparation(),
         Step::new(
             "build system tests",
             Inputs::Tiers(main_tests::list_tiers()),
             build_main_tests,
-        ),
+        )
+        .mark_as_preparation(),
     ];
     for &(tier, filters) in MAIN_TESTS {
         let name = format!("{}, main", tier.name);

@@ -3,15 +3,16 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 
+use clap::Parser;
 use serde_json::Value;
 use xshell::{TempDir, cmd};
 
 use super::changes::Inputs;
 use super::main_tests::MAIN_TESTS;
 use super::*;
-use crate::open_checkout;
 use crate::tiers::{self, APISERVER, EGRESS, FAULTS};
 use crate::tools::Tool;
+use crate::{Task, Xtask, open_checkout};
 
 #[test]
 fn every_test_is_in_the_first_tier_or_in_a_step_of_the_full_run() {
@@ -85,6 +86,56 @@ fn only_the_run_of_a_release_builds_the_releases_before_the_last_two() {
             ..FULL
         }),
         1
+    );
+}
+
+#[test]
+fn the_jobs_of_the_matrix_run_every_step_that_checks_something() {
+    let sh = open_checkout().unwrap();
+
+    for scope in [Scope::Full, Scope::Release] {
+        let mut left: Vec<String> = steps::list(scope)
+            .into_iter()
+            .map(|step| step.name)
+            .collect();
+        for job in matrix::list_jobs(scope) {
+            let words = cmd!(sh, "xargs -n 1 printf '%s\\n'")
+                .stdin(&job.task)
+                .read()
+                .unwrap();
+            let xtask = Xtask::try_parse_from(["xtask"].into_iter().chain(words.lines())).unwrap();
+            let Some(Task::Ci(ci)) = xtask.task else {
+                panic!("{} is another task", job.task);
+            };
+
+            let steps = steps::list(ci.choose_scope());
+            let selected = &ci.select_steps(&steps).unwrap()[0];
+            left.retain(|name| *name != selected.name);
+        }
+
+        assert_eq!(left, ["build", "packages and tools", "build system tests"]);
+    }
+}
+
+#[test]
+fn each_job_has_a_name_for_its_cache_and_its_logs_and_few_have_a_cargo_cache() {
+    let jobs = matrix::list_jobs(Scope::Release);
+
+    let mut names = BTreeSet::new();
+    for job in &jobs {
+        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-.".contains(letter);
+        assert!(job.name.chars().all(is_plain), "{}", job.name);
+        assert!(names.insert(&job.name), "{}", job.name);
+    }
+
+    let owners: Vec<(&str, &str)> = jobs
+        .iter()
+        .filter(|job| !job.cargo_cache.is_empty())
+        .map(|job| (job.name.as_str(), job.cargo_cache))
+        .collect();
+    assert_eq!(
+        owners,
+        [("simulation", "simulation"), ("dist-and-registry", "dist")]
     );
 }
 
