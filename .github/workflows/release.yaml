@@ -1,89 +1,85 @@
-# A tag vVERSION makes a draft release. RELEASING.md names the variable and the secrets for a registry.
+# A tag vVERSION publishes a release. A run that is started by hand rehearses one, and pushes nothing.
+# RELEASING.md names the variable and the secrets for another registry than GitHub's.
 name: release
 
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 
 permissions:
   contents: read
 
-env:
-  # Such as HOST/ORGANISATION. Without it, nothing is pushed.
-  REGISTRY: ${{ vars.REGISTRY }}
-
 jobs:
+  # Each job finds the registry itself. GitHub drops a job's output that contains a secret, such as the user's name.
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - name: Build xtask, without the secrets
+        run: |
+          rustup toolchain install --no-self-update
+          cargo build --locked --package xtask
+      - run: target/debug/xtask publish check
+        env:
+          GH_TOKEN: ${{ github.token }}
+          REGISTRY: ${{ vars.REGISTRY }}
+          REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+
   full:
+    needs: check
     uses: ./.github/workflows/full.yaml
     with:
       release: true
 
-  dist:
-    strategy:
-      matrix:
-        include:
-          - {architecture: amd64, runner: ubuntu-24.04}
-          - {architecture: arm64, runner: ubuntu-24.04-arm}
-    runs-on: ${{ matrix.runner }}
-    steps:
-      - uses: actions/checkout@v7
-      - name: Compare the tag with Cargo.toml
-        run: |
-          version=$(cargo pkgid --locked --package holdfast | sed 's/.*[#@]//')
-          [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "the tag $GITHUB_REF_NAME is not v$version"; exit 1; }
-      - uses: actions/setup-go@v7
-        with:
-          go-version-file: xtask/go/go.mod
-          cache: false
-      - uses: mamba-org/setup-micromamba@v3
-      - name: Build, and on amd64 install from a registry
-        env:
-          ARCHITECTURE: ${{ matrix.architecture }}
-        run: |
-          as_root() { sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" "$@"; }
-          git config --global --add safe.directory "$PWD"
-          as_root cargo xtask packages
-          as_root cargo xtask dist --repository "${REGISTRY:+$REGISTRY/}holdfast"
-          [ "$ARCHITECTURE" != amd64 ] || as_root cargo xtask registry
-      - uses: actions/upload-artifact@v7
-        with:
-          name: ${{ matrix.architecture }}
-          path: target/artifacts
-          if-no-files-found: error
+  amd64:
+    needs: check
+    uses: ./.github/workflows/xtask.yaml
+    with:
+      name: dist-amd64
+      task: |
+        packages
+        publish build
+        registry
+      cargo-cache: dist
+      uploads-dist: true
+
+  arm64:
+    needs: check
+    uses: ./.github/workflows/xtask.yaml
+    with:
+      name: dist-arm64
+      task: publish build
+      cargo-cache: dist
+      uploads-dist: true
+      runner: ubuntu-24.04-arm
 
   publish:
-    needs: [dist, full]
+    needs: [full, amd64, arm64]
     runs-on: ubuntu-24.04
+    timeout-minutes: 30
     permissions:
       contents: write
+      packages: write
     steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - name: Build xtask, without the secrets
+        run: |
+          rustup toolchain install --no-self-update
+          cargo build --locked --package xtask
       - uses: actions/download-artifact@v8
-      - name: Merge the artifacts
-        run: |
-          for architecture in amd64 arm64; do
-              (cd "$architecture" && sha256sum --check SHA256SUMS)
-          done
-          # Both have the chart. The one of amd64 was tested.
-          mkdir release
-          mv ./*/*-linux-* amd64/*.tgz release
-          cd release
-          sha256sum holdfast-* > SHA256SUMS
-      - name: Push the image and the chart
-        if: env.REGISTRY != ''
-        env:
-          REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
-          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
-        run: |
-          version=${GITHUB_REF_NAME#v} host=${REGISTRY%%/*}
-          buildah login --username "$REGISTRY_USER" --password-stdin "$host" <<< "$REGISTRY_PASSWORD"
-          helm registry login --username "$REGISTRY_USER" --password-stdin "$host" <<< "$REGISTRY_PASSWORD"
-          buildah manifest create index
-          for image in release/*.oci.tar; do
-              buildah manifest add index "oci-archive:$image"
-          done
-          buildah manifest push --all index "docker://$REGISTRY/holdfast:$version"
-          helm push "release/holdfast-$version.tgz" "oci://$REGISTRY/charts"
-      - name: Draft the release
+        with:
+          pattern: dist-*
+          path: target/downloads
+      - run: target/debug/xtask publish push target/downloads
         env:
           GH_TOKEN: ${{ github.token }}
-        run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --draft --verify-tag release/*
+          REGISTRY: ${{ vars.REGISTRY }}
+          REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}

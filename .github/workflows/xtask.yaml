@@ -28,6 +28,10 @@ on:
         description: The runner's label
         type: string
         default: ubuntu-24.04
+      uploads-dist:
+        description: Upload target/artifacts under the job's name
+        type: boolean
+        default: false
 
 jobs:
   xtask:
@@ -79,6 +83,7 @@ jobs:
         env:
           TASKS: ${{ inputs.task }}
           SEED: ${{ inputs.seed }}
+          REGISTRY: ${{ vars.REGISTRY }}
         run: |
           export HOLDFAST_TOOLS=$HOME/.cache/holdfast/tools
           [ -z "$SEED" ] || export HOLDFAST_SEED=$SEED
@@ -105,3 +110,10 @@ jobs:
         run: |
           mkdir -p ~/.cache/holdfast
           sudo chown --recursive "$(id -u):$(id -g)" target ~/.cargo ~/.cache/holdfast
+      - uses: actions/upload-artifact@v7
+        if: inputs.uploads-dist
+        with:
+          name: ${{ inputs.name }}
+          path: target/artifacts
+          if-no-files-found: error
+          overwrite: true

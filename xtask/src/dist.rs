@@ -6,10 +6,10 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use xshell::{Cmd, Shell, cmd};
 
-use crate::build;
 use crate::prerequisites::{self, READELF};
 use crate::tools::{self, Tool};
 use crate::version::VERSION;
+use crate::{build, image_name};
 
 const BINARIES: [&str; 3] = ["holdfast", "holdfast-ipam", "holdfast-announce"];
 /// The full name, because CRI-O may refuse a short one.
@@ -27,10 +27,7 @@ pub struct Dist {
 
 impl Default for Dist {
     fn default() -> Dist {
-        Dist {
-            repository: REPOSITORY.to_owned(),
-            binaries: None,
-        }
+        Dist::for_repository(REPOSITORY.to_owned())
     }
 }
 
@@ -40,18 +37,24 @@ pub fn artifacts_dir() -> PathBuf {
 }
 
 impl Dist {
+    pub fn for_repository(repository: String) -> Dist {
+        Dist {
+            repository,
+            binaries: None,
+        }
+    }
+
     pub fn run(self, sh: &Shell) -> Result<()> {
         let Dist {
             repository,
             binaries,
         } = self;
-        let name = repository.rsplit('/').next().unwrap_or_default();
         ensure!(
-            !name.is_empty()
-                && !name.contains([':', '@'])
-                && !repository.contains(char::is_whitespace),
-            "--repository: {repository:?} is invalid: expected an image name without a tag or a digest"
+            image_name::is_repository(&repository),
+            "--repository: {repository:?} is invalid: expected [HOST[:PORT]/]PATH with PATH in lower \
+             case, and without a tag or a digest"
         );
+
         prerequisites::check(&[READELF])?;
         tools::install(sh, &[Tool::Packaging])?;
         let tools = tools::cache_dir()?.join("packaging");
@@ -187,7 +190,8 @@ fn package_chart(sh: &Shell, helm: &Path, repository: &str, work: &Path, out: &P
     .run()?)
 }
 
-fn write_checksums(sh: &Shell, out: &Path) -> Result<()> {
+/// Writes `SHA256SUMS` for the files in a directory.
+pub fn write_checksums(sh: &Shell, out: &Path) -> Result<()> {
     let _out = sh.push_dir(out);
     let files = sh.read_dir(".")?;
     let names = files.iter().filter_map(|file| file.file_name());

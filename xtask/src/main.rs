@@ -9,9 +9,11 @@ mod dist;
 mod fuzz;
 mod go;
 mod image;
+mod image_name;
 mod links;
 mod lint;
 mod prerequisites;
+mod publish;
 mod released_crates;
 mod releases;
 mod screenshot;
@@ -119,6 +121,9 @@ enum Task {
     },
     /// Build the release artifacts: static binaries, an OCI image, the chart and their checksums
     Dist(dist::Dist),
+    /// The jobs of the release workflow
+    #[command(subcommand)]
+    Publish(publish::Publish),
     /// Build the image, as an archive that containerd, podman and docker can load
     Image(image::Image),
     /// Measure the binary of `dist` and print the table of docs/performance.md, or run one benchmark
@@ -196,6 +201,7 @@ fn run() -> Result<()> {
         Task::Screenshot => screenshot::run(sh),
         Task::Record { directory } => record_release(sh, &directory),
         Task::Dist(it) => it.run(sh),
+        Task::Publish(it) => it.run(sh),
         Task::Image(it) => it.run(sh),
         Task::Bench(it) => it.run(sh),
         Task::Cluster => {
