@@ -10,6 +10,7 @@ mod fuzz;
 mod go;
 mod image;
 mod image_name;
+mod kind;
 mod links;
 mod lint;
 mod prerequisites;
@@ -79,6 +80,8 @@ enum Task {
         #[command(flatten)]
         test: TestArgs,
     },
+    /// Run the README's section "Try it in kind", and leave its cluster running
+    Kind,
     /// Run the randomized tests for hours: more seeds, more faults, longer outages
     Soak {
         /// Only this tier [default: all]
@@ -182,6 +185,7 @@ fn run() -> Result<()> {
             );
             tiers::SIMULATION.run(sh, &test.args)
         }
+        Task::Kind => kind::run(sh),
         Task::Soak { tier, test } => soak(sh, tier.as_deref(), &test.args),
         Task::Fuzz(it) => it.run(sh),
         Task::Ci(it) => it.run(sh),

@@ -6,12 +6,13 @@ use anyhow::Result;
 use xshell::Cmd;
 
 /// Their modules.
-pub const MODULES: [&str; 8] = [
+pub const MODULES: [&str; 9] = [
     "ci",
     "citations",
     "documented_commands",
     "generated",
     "help",
+    "kind",
     "limits",
     "reference",
     "verbs",
