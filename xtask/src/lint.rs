@@ -43,6 +43,14 @@ pub fn run_quick_lints(sh: &Shell) -> Result<()> {
     .run()?)
 }
 
+/// Downloads the advisory database, so its result can change without a commit.
+pub fn check_advisories(sh: &Shell) -> Result<()> {
+    tools::install(sh, &[Tool::Linters])?;
+    let tools = tools::cache_dir()?;
+
+    Ok(cmd!(sh, "{tools}/cargo-deny --locked check advisories").run()?)
+}
+
 pub fn run_clippy(sh: &Shell) -> Result<()> {
     // `--all-targets` would leave out the tests that have `test = false`.
     cmd!(

@@ -105,6 +105,8 @@ enum Task {
     /// Run rustfmt, clippy, rustdoc, cargo-deny, shellcheck, actionlint, and check links, versions
     /// and the chart's files
     Lint,
+    /// Check the dependencies for security advisories and yanked versions. This needs the network
+    Advisories,
     /// Install the pinned tools into the cache. Other tasks install what they need on demand
     Tools {
         /// Only these [default: all]
@@ -192,6 +194,7 @@ fn run() -> Result<()> {
         Task::Matrix(it) => it.run(sh),
         Task::ReleasedCrates { commit } => released_crates::check(sh, &commit),
         Task::Lint => lint::run(sh),
+        Task::Advisories => lint::check_advisories(sh),
         Task::Tools { tools } => tools::install(
             sh,
             if tools.is_empty() {
