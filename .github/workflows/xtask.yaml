@@ -49,6 +49,7 @@ jobs:
           sudo rm -rf /usr/local/lib/android /usr/share/dotnet
           # Tests run the checkout's programs without root's right to enter every directory.
           chmod o+rx "$HOME"
+          mkdir -p ~/.cache/holdfast/tools
           git config --global --add safe.directory "$PWD"
           rustup toolchain install --no-self-update
       - uses: actions/setup-go@v7
@@ -73,7 +74,6 @@ jobs:
         env:
           PACKAGE: ${{ inputs.name == 'kernel-6.12' && 'linux-image-6.12-amd64' || 'linux-image-amd64' }}
         run: |
-          mkdir -p ~/.cache/holdfast/tools
           docker run --rm --volume "$PWD/tests/e2e/vm:/vm:ro" --volume "$HOME/.cache/holdfast/tools:/tools" debian:12 sh -ec "
               apt-get update --quiet
               apt-get install --yes --quiet kmod xz-utils
@@ -107,9 +107,7 @@ jobs:
           if-no-files-found: ignore
           retention-days: 14
       - name: Give root's files to the user who saves the caches
-        run: |
-          mkdir -p ~/.cache/holdfast
-          sudo chown --recursive "$(id -u):$(id -g)" target ~/.cargo ~/.cache/holdfast
+        run: sudo chown --recursive "$(id -u):$(id -g)" target ~/.cargo ~/.cache/holdfast
       - uses: actions/upload-artifact@v7
         if: inputs.uploads-dist
         with:
