@@ -416,8 +416,10 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
     if args.gateway.cleanup {
         return Ok(holdfast_node::cleanup(&args.run_dir)?);
     }
+
     let node = args.node_name.expect("it is required without --cleanup");
     let mut signals = Signals::listen()?;
+
     let own = args
         .client_certificate
         .zip(args.client_key)
@@ -435,6 +437,7 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         connect,
         ..Access::default()
     };
+
     let endpoints: Vec<String> = args
         .endpoints
         .iter()
@@ -443,6 +446,7 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
     // This connects to nothing. It refuses endpoints that do not fit the credentials, before
     // anything is changed.
     Client::with_access(&endpoints, &access)?;
+
     let installation = Installation {
         task: match (args.uninstall, args.install) {
             (true, _) => Task::Uninstall,
@@ -458,12 +462,14 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         conf_dir: args.cni_conf_dir,
         ignored_checks: args.ignore_checks,
     };
+
     info!(
         node,
         version = env!("CARGO_PKG_VERSION"),
         commit = holdfast_server::version::read_commit(),
         "started"
     );
+
     let may_remove_gateway = args.gateway.egress_gateway && args.egress_after_removal == "pass";
     let removal = args.daemonset.map(|daemon_set| Removal {
         daemon_set,
@@ -471,6 +477,7 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
             .then(|| (installation.clone(), args.agent_dir.clone())),
         gateway: may_remove_gateway.then(|| args.run_dir.clone()),
     });
+
     let floating = args.gateway.build_floating_options();
     let options = Options {
         node,
@@ -486,11 +493,13 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         gateway: args.gateway.into_options(),
         metrics_listen: args.metrics_listen.map(|at| at.to_string()),
     };
+
     let stop = async move {
         let signal = signals.next().await;
         info!(signal, "stopping");
     };
     holdfast_node::run_with_floating_options(options, floating, Box::pin(stop)).await?;
+
     if let Some(removal) = removal {
         removal.clean_up_if_unwanted().await?;
     }

@@ -119,11 +119,13 @@ impl Placements {
         floating: &[FloatingIp],
     ) -> Placements {
         let tables = ledger.tables();
+
         let mut egresses: Vec<&EgressRow> = tables.egresses().values().collect();
         egresses.sort_unstable_by_key(|row| &row.created);
         let items = egresses
             .iter()
             .flat_map(|row| row.items.iter().map(move |item| (row, item)));
+
         let ranges = tables.pools().iter().map(|(id, row)| (id, &row.ranges));
         let ranges = ranges.chain(tables.retired().iter().map(|(id, row)| (id, &row.ranges)));
         let ranges = ranges.flat_map(|(id, all)| {
@@ -131,6 +133,7 @@ impl Placements {
                 .flat_map(|range| range_to_cidrs(*range))
                 .map(move |cidr| (id.clone(), cidr))
         });
+
         let host = |name: &Name, row: &NodeRow| Host {
             uid: row.uid.clone(),
             labels: row.labels.clone(),
@@ -142,6 +145,7 @@ impl Placements {
                 .is_some_and(|node| node.cordoned),
             is_stopped: row.fenced || row.kubelet == Kubelet::OutOfService,
         };
+
         let pools = tables
             .pools()
             .iter()
@@ -165,12 +169,14 @@ impl Placements {
                         .unwrap_or(0),
                 },
             });
+
         let steering = tables.egresses().keys().map(|egress| {
             (
                 egress.clone(),
                 holdfast_bridge::gateway::steering(ledger, egress),
             )
         });
+
         Placements {
             steering: steering
                 .filter(|(_, steering)| !steering.is_default())
@@ -356,6 +362,7 @@ fn read_egress_ip(
     } else {
         item.asked
     }?;
+
     let placement = tables
         .placements()
         .get(&address)
@@ -367,6 +374,7 @@ fn read_egress_ip(
         })
     });
     let subnet = pool.and_then(|pool| pool.wanted.subnet.as_ref());
+
     let place = match &item.pool {
         None if tables.grants().contains_key(&address) => Place::Refused(format!(
             "{address} is already allocated from a pool to another owner"
@@ -385,6 +393,7 @@ fn read_egress_ip(
             Place::On(placement.node.clone())
         }),
     };
+
     let (rate_bits_per_second, burst_bits) =
         holdfast_bridge::gateway::bandwidth(ledger, &egress).unwrap_or_default();
     let assignment = v1::Assignment {
@@ -397,6 +406,7 @@ fn read_egress_ip(
         is_continued: false,
         vlan: subnet.and_then(|subnet| subnet.vlan).unwrap_or(0),
     };
+
     Some(Item {
         egress,
         address,

@@ -261,6 +261,7 @@ impl AddressStates {
             ),
             ..v1::NodeSession::default()
         };
+
         let tied = sessions.list_tied_ips(placements);
         let address = |((egress, address), status): (&(Name, IpAddr), &AddressStatus)| {
             let (node, why_not) = match status.state.to_realised(*address) {
@@ -269,6 +270,7 @@ impl AddressStates {
                 Realised::Pending(why) | Realised::Blocked(why) => (String::new(), why),
                 Realised::Unplaced => Default::default(),
             };
+
             let carried = sessions
                 .agents
                 .get(&*node)
@@ -276,6 +278,7 @@ impl AddressStates {
             let (packets, bytes) = carried
                 .map(|hosted| (hosted.packets, hosted.bytes))
                 .unwrap_or_default();
+
             let is_tied_to_node = tied.contains(&(egress, *address));
             let egress = egress.to_string();
             let address = address.to_string();
@@ -285,6 +288,7 @@ impl AddressStates {
                 .map(|(_, message)| message)
                 .chain(&status.withdrawals);
             let warnings = warnings.filter(|text| **text != why_not).cloned().collect();
+
             v1::RealisedAddress {
                 egress,
                 address,
@@ -297,6 +301,7 @@ impl AddressStates {
                 is_tied_to_node,
             }
         };
+
         let addresses = self.all.as_ref()?.iter().map(address).collect();
         let sessions = sessions.agents.iter().map(session).collect();
         Some(v1::DescribeResponse {

@@ -166,12 +166,14 @@ impl WitnessSets {
             .map(|it| std::mem::take(&mut it.sets))
             .unwrap_or_default();
         self.learn_sets(node, sets.iter().filter_map(from_message).collect(), now);
+
         let longest = self
             .sets
             .iter()
             .map(longest_lease)
             .max()
             .unwrap_or_default();
+
         let Some(it) = self.witness_reports.get_mut(node).filter(|it| it.is_open) else {
             // A new agent process restarts its count of vouches.
             let witness_state = WitnessState {
@@ -192,6 +194,7 @@ impl WitnessSets {
             self.witness_reports.insert(node.clone(), witness_state);
             return self.record_identity(node, identity);
         };
+
         let differs = |field: fn(&v1::WitnessReport) -> u64| {
             it.report.as_ref().map(field) != report.as_ref().map(field)
         };
@@ -208,12 +211,14 @@ impl WitnessSets {
         } else {
             it.last_quiet
         };
+
         let received = report.as_ref().map_or(0, |it| it.received);
         it.answered_roll_call = it
             .pending_roll_call
             .take_if(|(number, _)| received >= *number)
             .map(|(_, at)| at)
             .or(it.answered_roll_call);
+
         it.report = report;
         it.last_heartbeat = now;
     }
@@ -271,6 +276,7 @@ impl WitnessSets {
                     .is_none_or(|all| !all.iter().all(is_excluded))
             });
         }
+
         let is_gone = |set: &WitnessSet, member: &Witness| {
             // Another machine may be a clone that runs beside the member. But a reported set may
             // also name machines that were reinstalled since, or never existed.
@@ -285,6 +291,7 @@ impl WitnessSets {
                         || host.is_excluded_from_witnesses()
                 })
         };
+
         let members = self
             .sets
             .iter()
@@ -300,11 +307,13 @@ impl WitnessSets {
                 )
             })
             .collect();
+
         self.excluded = self
             .members()
             .filter(|node| is_excluded(node))
             .cloned()
             .collect();
+
         let earliest_confirmation = self.changed_at.max(granted_end);
         self.earliest_confirmation = earliest_confirmation;
         // Only an agent can report a set that is newer than the backup.
@@ -312,6 +321,7 @@ impl WitnessSets {
             && !self.witness_reports.is_empty()
             && self.have_cleared(earliest_confirmation, now);
         self.has_unconfirmed_set &= !is_cleared;
+
         let doubted = (self.has_unconfirmed_set && now >= earliest_confirmation)
             .then_some(earliest_confirmation);
         self.roll_call_needed_for = overdue.max(doubted).map(|it| it.max(self.changed_at));

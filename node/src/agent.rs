@@ -101,6 +101,7 @@ async fn run_until(
         mut gateway,
         metrics_listen,
     } = options;
+
     holdfast_listener::raise_open_files();
     let machine = DirectoryLock::acquire(&data_dir, "machine")?;
     let boot = DirectoryLock::acquire(&run_dir, "boot")?;
@@ -113,6 +114,7 @@ async fn run_until(
     let directory = Directory(data_dir);
     let controller = Arc::new(Controller::new(replicas, agent)?);
     let cold_start = || ColdStart::open(node.clone(), directory.clone());
+
     if let Some(options) = gateway.take_if(|_| installation.task == Task::Uninstall) {
         let give_up = std::future::ready(Duration::ZERO);
         egress::run(
@@ -130,19 +132,23 @@ async fn run_until(
     if gateway.is_none() {
         ColdStart::remove_checkpoint(&directory)?;
     }
+
     let journal = Arc::new(Journal::open(directory.clone(), boot.id.clone())?);
     let health = Arc::new(Health::new(
         journal.clone(),
         gateway.as_ref().map(|_| Arc::default()),
     ));
+
     let socket = journal.directory.socket();
     let bell = journal.directory.bell();
     files::remove_if_exists(&socket).and(files::remove_if_exists(&bell))?;
     let socket = UnixListener::bind(&socket).map_err(with_path(&socket))?;
     let bell = UnixDatagram::bind(&bell).map_err(with_path(&bell))?;
+
     if installation.task == Task::Install {
         installation.install_plugins()?;
     }
+
     let mut tasks = JoinSet::new();
     if let Some(address) = metrics_listen {
         let unbound = |error| io::Error::other(format!("metrics-listen: {address}: {error}"));
@@ -161,6 +167,7 @@ async fn run_until(
         wait: add_wait,
     };
     tasks.spawn(adds.serve(socket));
+
     let gateway = gateway.zip(health.gateway.clone());
     let until_stopped = async {
         let Some((options, state)) = gateway else {
@@ -183,6 +190,7 @@ async fn run_until(
         )
         .await
     };
+
     // The session syncs files. It runs on the caller's thread, so that no ADD waits for that.
     let session = async {
         JournalSync {
@@ -196,6 +204,7 @@ async fn run_until(
         // A DaemonSet would restart an agent that exits.
         std::future::pending().await
     };
+
     tokio::select! {
         stopped = until_stopped => stopped,
         never = session => never,

@@ -89,6 +89,7 @@ async fn handle_readyz(State(health): State<Arc<Health>>) -> (StatusCode, String
 
 async fn handle_metrics(State(health): State<Arc<Health>>) -> impl IntoResponse {
     let mut registry = Registry::with_prefix("holdfast_agent");
+
     let counts = health.journal.counts();
     let spooled = health.journal.directory.ended().unwrap_or_default().len();
     for (name, help, value) in [
@@ -125,6 +126,7 @@ async fn handle_metrics(State(health): State<Arc<Health>>) -> impl IntoResponse 
             ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX)),
         );
     }
+
     registry.register(
         "adds",
         "CNI ADD calls by result: group, journal, failed or abandoned",
@@ -139,6 +141,7 @@ async fn handle_metrics(State(health): State<Arc<Health>>) -> impl IntoResponse 
     if let Some(gateway) = &health.gateway {
         gateway.register_metrics(&mut registry);
     }
+
     let mut text = String::new();
     encode(&mut text, &registry).expect("writing to a text cannot fail");
     (

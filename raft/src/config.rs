@@ -196,6 +196,7 @@ impl NodeConfig {
                 why: why.to_owned(),
             })
         };
+
         if self.name.is_empty() {
             return bad("name", "must not be empty");
         }
@@ -210,6 +211,7 @@ impl NodeConfig {
                 return bad("initial_members", "names and addresses must be unique");
             }
         }
+
         let limits = &self.limits;
         if limits.entry_commands == 0
             || limits.entries_in_flight == 0
@@ -223,6 +225,7 @@ impl NodeConfig {
         if limits.entry_bytes == 0 || limits.entry_bytes > APPEND_BYTES_MAX * 2 / 3 {
             return bad("limits.entry_bytes", "1 to 2097152");
         }
+
         if self.snapshots.entries == 0
             || self.snapshots.log_bytes == 0
             || self.snapshots.keep_files == 0
@@ -232,6 +235,7 @@ impl NodeConfig {
                 "entries, log_bytes and keep_files must be at least 1",
             );
         }
+
         let timings = &self.timings;
         if timings.heartbeat.is_zero() || timings.election_min < timings.heartbeat * 2 {
             return bad(
@@ -249,6 +253,7 @@ impl NodeConfig {
                 "must exceed election_min by at least one heartbeat, and by at least 100 ms",
             );
         }
+
         Ok(())
     }
 }

@@ -132,6 +132,7 @@ impl fmt::Display for Waiting {
             }
             Ok(())
         };
+
         match self {
             Waiting::UnknownPool { pools } => {
                 write!(f, "there is no {}", join_pool_names(pools, " and no "))

@@ -431,6 +431,7 @@ impl Client {
         let deadline = Instant::now() + self.timeout;
         let mut maybe_done = None;
         let mut tried = Vec::new();
+
         for round in 0.. {
             let mut may_succeed =
                 matches!(repeat, RetryPolicy::Idempotent | RetryPolicy::Background);
@@ -442,9 +443,12 @@ impl Client {
                 if left.is_zero() {
                     break;
                 }
+
+                // The error reports only the last round that tried an endpoint.
                 if step == 0 {
                     tried.clear();
                 }
+
                 let others = self.endpoints.len() - step - 1;
                 // A write cannot move on from an endpoint that hangs, so it goes only to one that
                 // responds.
@@ -480,6 +484,7 @@ impl Client {
                     self.diagnose_failure(endpoint, &status, repeat, deadline)
                         .await
                 };
+
                 may_succeed |= repeat != RetryPolicy::Never
                     && !matches!(
                         attempt,
@@ -489,6 +494,8 @@ impl Client {
                     AttemptError::Final(ClientError::FateUnknown { why })
                     | AttemptError::Unknown(why) => {
                         match repeat {
+                            // The write may have been applied, so repeating it could apply it
+                            // twice.
                             RetryPolicy::Write => return Err(ClientError::FateUnknown { why }),
                             RetryPolicy::Idempotent | RetryPolicy::Background => {
                                 maybe_done = Some(why.clone());
@@ -501,12 +508,14 @@ impl Client {
                     attempt => tried.push((endpoint.name.clone(), attempt.into_message())),
                 }
             }
+
             let pause = repeat.backoff(round);
             if !may_succeed || Instant::now() + pause >= deadline {
                 break;
             }
             tokio::time::sleep(pause).await;
         }
+
         Err(match maybe_done {
             Some(why) => ClientError::FateUnknown { why },
             None => ClientError::Unreachable { tried },

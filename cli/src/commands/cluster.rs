@@ -130,13 +130,16 @@ pub async fn run_member(arguments: &ClientArguments, verb: MemberVerb) -> Result
                 .await?
         }
     };
+
     if !arguments.is_table_output() {
         return output::print_value(arguments.output, &Json::from_message(&members));
     }
+
     members
         .warnings
         .iter()
         .for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
+
     let mut table = Table::new(&["MEMBER", "ADDRESS", "ID", "VOTER", "LEADER", "MATCHED"]);
     for member in members.items {
         let yes = |yes: bool| if yes { "yes" } else { "no" }.to_owned();
@@ -230,6 +233,7 @@ pub async fn run_check(arguments: &ClientArguments) -> Result<(), Failure> {
     .await?;
     let compared = client.compare(v1::CompareRequest {}).await;
     answers.group = compared.as_ref().ok().map(Json::from_message);
+
     let all = || answers.answered.iter().map(|(_, it)| it);
     answers.print(
         arguments,
@@ -249,6 +253,7 @@ pub async fn run_check(arguments: &ClientArguments) -> Result<(), Failure> {
             [vec![it.name.clone(), endpoint.to_owned()], numbers.to_vec()].concat()
         },
     )?;
+
     let mut wrong: Vec<String> = all().flat_map(|it| collect_findings(it, all())).collect();
     match compared {
         Ok(v1::CompareResponse {
@@ -286,6 +291,7 @@ pub async fn run_check(arguments: &ClientArguments) -> Result<(), Failure> {
         }
         Err(error) => wrong.push(format!("the members were not compared: {error}")),
     }
+
     if wrong.is_empty() {
         Ok(())
     } else {

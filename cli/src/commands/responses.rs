@@ -48,6 +48,7 @@ impl<T: Message + Name> Responses<T> {
         ask: impl AsyncFn(&Client) -> Result<T, ClientError>,
     ) -> Result<Responses<T>, Failure> {
         let clients = arguments.resolve_replicas().await?.client_per_endpoint()?;
+
         let (any_answered, _) = watch::channel(false);
         let one = async |(endpoint, client): &(String, Client)| {
             let mut seen = any_answered.subscribe();
@@ -68,6 +69,7 @@ impl<T: Message + Name> Responses<T> {
             answer
         };
         let answers = join_all(clients.iter().map(one)).await;
+
         let mut answered = Vec::new();
         let mut unreachable = Vec::new();
         let mut last = None;
@@ -86,6 +88,7 @@ impl<T: Message + Name> Responses<T> {
                 }
             }
         }
+
         match last {
             Some(ClientError::Unreachable { .. }) if answered.is_empty() => {
                 let tried = unreachable

@@ -147,6 +147,7 @@ impl Coordinator {
         let placements = Placements::from_ledger(ledger, None);
         let mut floating = FloatingMap::default();
         floating.replace(build_floating_targets(&ledger.list_floating_ips()));
+
         let witnesses = WitnessSets::new(cluster_id, ledger.witnesses(), now);
         let recorded = ledger
             .sessions()
@@ -161,9 +162,11 @@ impl Coordinator {
         );
         sessions.read_floating_settings(ledger);
         sessions.inherit_long_leases(ledger.long_leases(), now);
+
         let mut routes = Routes::default();
         sessions.update_watchlist(&placements, &[], now);
         routes.update_balancing(&placements);
+
         Coordinator {
             options,
             bgp: Bgp::new(metrics.clone()),

@@ -386,6 +386,7 @@ impl Coordinator {
 
     fn build_order(&mut self, node: &Name, now: Instant) -> Option<v1::NodeOrder> {
         let stream = self.streams.get_mut(node)?;
+
         let has_routes = self.states.is_initialized() && self.routes.has_unsent(node);
         let has_topology =
             self.states.is_initialized() && self.topology.has_unsent(&stream.topology);
@@ -402,6 +403,7 @@ impl Coordinator {
             .peer_ranges
             .as_ref()
             .is_some_and(|sent| *sent != self.peer_ranges);
+
         let has_more = stale_map.is_some()
             || has_stale_ranges
             || has_routes
@@ -409,6 +411,7 @@ impl Coordinator {
             || awaits_pods.is_some()
             || bgp.is_some();
         let mut order = self.sessions.next_order(node, has_more, now)?;
+
         // An agent would interpret routes without assignments as an empty assignment.
         if let Some(agent) = self
             .sessions
@@ -435,17 +438,21 @@ impl Coordinator {
                         .then(|| node.clone()),
                 );
             }
+
             if has_routes && !self.topology.must_delay_routes(&stream.topology) {
                 self.routes.fill_order(node, &mut order);
             }
+
             if let Some(known) = stale_map {
                 order.floating = Some(self.floating.build_update(node, known));
                 stream.floating_digest = Some(self.floating.digest());
             }
+
             order.awaits_pods = awaits_pods;
             order.bgp = bgp.inspect(|_| self.bgp.mark_sent(node));
             stream.awaits_pods = awaits_pods.or(stream.awaits_pods);
         }
+
         Some(order)
     }
 }

@@ -69,6 +69,7 @@ impl PoolView {
                 accepted,
             ))
         })?;
+
         let (entries, bad) = parse_entries(&live.status);
         let mut bad_entries = BTreeSet::from_iter(bad);
         if let Some(ranges) = ranges_in_force {
@@ -82,6 +83,7 @@ impl PoolView {
                 )
             }));
         }
+
         let was_held = |address, ordinal: &OrdinalId| {
             let before = ledger.previous_holder(address);
             matches!(before, Some(Holder::Ordinal { id, ordinal: of, .. }) if (&id, of) == (&ordinal.0, ordinal.1))
@@ -94,10 +96,12 @@ impl PoolView {
             was_held,
         );
         let observed = build_observation(&entries, &ownership);
+
         let unobserved =
             |rebound: &_| ledger.read(|ledger| ledger.unobserved(&id.name, &observed, rebound));
         let mut unknown = unobserved(&BTreeSet::new());
         let is_known = unknown.is_empty();
+
         let displaced = DisplacedPods {
             ledger,
             cache,
@@ -119,6 +123,7 @@ impl PoolView {
                     .collect(),
             );
         }
+
         let is_observed = is_known && displaced.is_empty();
         let usable = usable_ranges(&live, accepted);
         Some(PoolView {
@@ -178,6 +183,7 @@ impl PoolView {
                 _ => {}
             }
         }
+
         let mut missing = Vec::new();
         let mut unlisted: BTreeMap<StatefulSetId, UnlistedCause> = BTreeMap::new();
         for (address, held) in &self.held {
@@ -185,6 +191,7 @@ impl PoolView {
                 // The address was superseded before it was ever listed.
                 continue;
             }
+
             // The Pod is about to be bound to another address.
             let is_displaced = held
                 .pod
@@ -201,6 +208,7 @@ impl PoolView {
                 }
                 None | Some(Ownership::Released) => UnlistedCause::Unwritten,
             };
+
             let id = &held.ordinal.0;
             if why == UnlistedCause::Unwritten {
                 missing.push(Missing {
@@ -219,6 +227,7 @@ impl PoolView {
                 *worst = (*worst).max(why);
             }
         }
+
         let merged = merge_entries(
             &self.live.status,
             &released,

@@ -82,6 +82,7 @@ impl SharedList {
             // here mean nothing.
             *self = SharedList::default();
         }
+
         let items = listed_items(status);
         let is_held = |address, ordinal: &OrdinalId| {
             held.get(&address)
@@ -93,6 +94,7 @@ impl SharedList {
                 ownership.push(Ownership::Others);
                 continue;
             };
+
             let is_held = is_held(entry.address, ordinal);
             let key = (entry.address, ordinal.clone());
             let was_own = self.own.get(&key).is_some_and(|own| own.is_listed);
@@ -103,6 +105,7 @@ impl SharedList {
                 ownership.push(Ownership::Others);
                 continue;
             }
+
             self.own.insert(
                 key,
                 OwnEntry {
@@ -119,6 +122,7 @@ impl SharedList {
             });
         }
         self.last_read_version = Some(version.clone());
+
         let listed: BTreeSet<(IpAddr, &OrdinalId)> = entries
             .iter()
             .filter_map(|entry| Some((entry.address, entry.ordinal.as_ref()?)))
@@ -130,6 +134,7 @@ impl SharedList {
             }
             own.is_listed || is_held(*address, ordinal)
         });
+
         ownership
     }
 

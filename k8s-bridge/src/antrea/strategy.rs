@@ -66,11 +66,13 @@ impl Strategy for Antrea {
             let Some(view) = self.build_view(pass, live) else {
                 return Next::UpToDate;
             };
+
             let (merged, unlisted) = view.merge_with_ledger(&pass.state.extra.list);
             report_unlisted(pass, view.revision, unlisted);
             let Some(status) = merged.status else {
                 return self.observe_if_due(pass, &view).await;
             };
+
             let bytes = json_bytes(&status);
             // Agents wait for a new entry before they start a Pod. Nothing waits for a removal.
             let namespaces: BTreeSet<Name> = merged
@@ -89,12 +91,14 @@ impl Strategy for Antrea {
                     _ => Next::At(at),
                 };
             }
+
             let version = &view.live.resource_version;
             let listed_before = pass.state.extra.list.filter_listed_before(&merged.added);
             pass.state
                 .extra
                 .list
                 .record_pending_write(version, &merged.added);
+
             let began = Instant::now();
             match put_status(&pass.context.objects.client, &pass.key, version, &status).await {
                 Ok(live) => {
@@ -114,6 +118,7 @@ impl Strategy for Antrea {
                 }
             }
         }
+
         if let Some(live) = pass.newest_version()
             && let Some(view) = self.build_view(pass, live)
         {

@@ -368,9 +368,11 @@ fn push_egress_events(
         ..
     } = egress;
     let mut add = |reason, note| events.push(Event::new(about.clone(), "".into(), reason, note));
+
     for address in released {
         add(EventReason::AddressReleased, format!("released {address}"));
     }
+
     for (address, pool) in granted {
         match moved.remove(&address) {
             Some((_, Some(to), _)) => {
@@ -385,6 +387,7 @@ fn push_egress_events(
             ),
         }
     }
+
     for (address, (from, to, why)) in moved {
         let detail = from
             .as_ref()
@@ -411,6 +414,7 @@ fn push_egress_events(
             (None, None) => {}
         }
     }
+
     if !waiting.is_empty() {
         add(EventReason::Waiting, format_waiting_note(&waiting));
     }

@@ -239,6 +239,7 @@ impl Affected {
                 | Event::Rules { .. }
                 | Event::Withheld { .. }
         );
+
         match event {
             Event::Put(object)
             | Event::Deleted(object)

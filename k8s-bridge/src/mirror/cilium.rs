@@ -24,6 +24,7 @@ pub async fn write_gateway<M: Default>(
         let Some(live) = pass.newest_version() else {
             return Next::Gone;
         };
+
         let (update, _) = ledger.read(|ledger| {
             compute_gateway_update(ledger, &live, |egress| gateway.realised(egress))
         });
@@ -40,6 +41,7 @@ pub async fn write_gateway<M: Default>(
             pass.state.spec_refusal = None;
             return Next::UpToDate;
         };
+
         let now = Instant::now();
         let refused_until = pass
             .state
@@ -50,6 +52,7 @@ pub async fn write_gateway<M: Default>(
         if let Some(at) = refused_until.or_else(|| pass.reserve_write(Part::Spec, now)) {
             return Next::At(at);
         }
+
         match apply_gateway(
             &pass.context.objects.client,
             &pass.key,
@@ -66,6 +69,7 @@ pub async fn write_gateway<M: Default>(
                     .feedback
                     .report
                     .change(|state| state.spec_writes += 1);
+
                 let address = |live: &Live| as_policy(live)?.spec.egress_gateway.address();
                 if let Some((had, has)) = address(&live)
                     .zip(address(&written))
@@ -88,5 +92,6 @@ pub async fn write_gateway<M: Default>(
             }
         }
     }
+
     pass.back_off()
 }

@@ -121,6 +121,7 @@ impl Strategy for Standalone {
             (Kind::CiliumPolicy, None) => return Next::Gone,
             _ => return Next::Status,
         }
+
         for _ in 0..ATTEMPTS {
             let Some(live) = pass.newest_version() else {
                 return Next::Gone;
@@ -130,6 +131,7 @@ impl Strategy for Standalone {
                 pass.state.spec_refusal = None;
                 return Next::Status;
             };
+
             let now = Instant::now();
             if pass
                 .state
@@ -148,6 +150,7 @@ impl Strategy for Standalone {
             if let Some(at) = pass.reserve_write(Part::Spec, now) {
                 return Next::At(at);
             }
+
             match patch_spec(
                 &pass.context.objects.client,
                 &pass.key,
@@ -179,6 +182,7 @@ impl Strategy for Standalone {
                 }
             }
         }
+
         // Either the Egress changes constantly, or a webhook rejects the write with 409.
         let Some(live) = pass.newest_version() else {
             return Next::Gone;
@@ -194,6 +198,7 @@ impl Strategy for Standalone {
         if pass.key.kind == Kind::IpamClaim {
             return write_claim_status(&self.ledger, pass).await;
         }
+
         for _ in 0..ATTEMPTS {
             let Some(live) = pass.newest_version() else {
                 return Next::Gone;
@@ -202,6 +207,7 @@ impl Strategy for Standalone {
             if let Some(at) = pass.state.not_before.filter(|at| *at > now) {
                 return Next::At(at);
             }
+
             let Some(wanted) = self.compute_status(pass, &live) else {
                 return Next::UpToDate;
             };
@@ -219,6 +225,7 @@ impl Strategy for Standalone {
                 pass.record_up_to_date(Part::Status);
                 return pass.next_after_status();
             }
+
             let other = other_writer::find_status_writer(
                 &live,
                 pass.state.written.as_deref(),
@@ -229,6 +236,7 @@ impl Strategy for Standalone {
             {
                 return Next::At(until);
             }
+
             let bytes = json_bytes(&wanted.status);
             let awaited = match (&other, wanted.is_whole) {
                 (Some(_), _) => Awaited::ByOthers,
@@ -238,6 +246,7 @@ impl Strategy for Standalone {
             if let Some(at) = pass.reserve_status_write(bytes, awaited, now) {
                 return Next::At(at);
             }
+
             let began = Instant::now();
             match put_status(
                 &pass.context.objects.client,
@@ -264,6 +273,7 @@ impl Strategy for Standalone {
                 }
             }
         }
+
         pass.back_off()
     }
 }

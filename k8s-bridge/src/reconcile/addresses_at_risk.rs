@@ -36,6 +36,7 @@ pub fn addresses_at_risk(ledger: &Ledger, action: &Action, changes: &[Change]) -
             .is_some_and(|row| row.pod.is_some());
         !bound || leaving.as_ref() == Some(ordinal)
     };
+
     let mut at_risk = AddressesAtRisk::new();
     let mut retained = BTreeSet::new();
     for change in changes {
@@ -74,6 +75,7 @@ pub fn addresses_at_risk(ledger: &Ledger, action: &Action, changes: &[Change]) -
             _ => {}
         }
     }
+
     for at in retained.into_iter().filter(exposed) {
         let held = ordinal_addresses(ledger, &at);
         at_risk
@@ -83,12 +85,14 @@ pub fn addresses_at_risk(ledger: &Ledger, action: &Action, changes: &[Change]) -
             .or_default()
             .extend(held);
     }
+
     for id in find_partly_previewed(ledger, action, changes) {
         let unbound = ledger.unbound(&id);
         if !unbound.is_empty() {
             at_risk.entry(id).or_default().extend(unbound);
         }
     }
+
     at_risk.retain(|id, _| may_have_unobserved_pods(id));
     at_risk
 }

@@ -180,6 +180,7 @@ impl Reconciler {
         let Ok(Object::Pod(pod)) = &live.object else {
             return None;
         };
+
         let mut items = Vec::new();
         for shown in pod
             .reported_addresses()
@@ -204,6 +205,7 @@ impl Reconciler {
                     .cloned()
             });
             let Some(pool) = pool else { continue };
+
             if self
                 .objects
                 .cache
@@ -224,6 +226,7 @@ impl Reconciler {
                 });
             }
         }
+
         if !items.is_empty() {
             let namespace = pod.metadata.namespace();
             let name = &pod.metadata.name;
@@ -232,6 +235,7 @@ impl Reconciler {
                 .read(|ledger| ledger.granted_to_pod(&namespace, name, &live.uid).len());
             items.truncate(PER_POD_MAX.saturating_sub(held));
         }
+
         // Such a Pod still reports the addresses that the fence has freed.
         (!items.is_empty() && !self.is_terminating_on_fenced_node(live))
             .then_some(Action::Adopt(Adopt::Held(items)))

@@ -81,6 +81,7 @@ async fn run_sessions(
 ) -> Unfit {
     let mut leads = ledger.leads();
     let restores = Arc::<RestoreDetector>::default();
+
     loop {
         let term = *leads.borrow_and_update();
         let (Some(term), Some(cluster)) = (term, ledger.cluster()) else {
@@ -90,6 +91,7 @@ async fn run_sessions(
             }
             continue;
         };
+
         let client = term_client(&client, ledger.clone(), term);
         let lease = Arc::new(
             GroupLease::new(&client, &cluster)
@@ -102,6 +104,7 @@ async fn run_sessions(
             {
                 return SessionEnd::Unfit(unfit);
             }
+
             // The ledger may have changed a lot until now. The session follows it from here on.
             let term_ledger = TermLedger::new(ledger.clone(), term, &cluster);
             let client_of_holder = lease.guard(&client);
@@ -121,6 +124,7 @@ async fn run_sessions(
                 }
             }
         };
+
         info!(term, "starting the Kubernetes bridge as leader");
         let ended = tokio::select! {
             ended = session => ended,
@@ -133,6 +137,7 @@ async fn run_sessions(
         };
         report.end_session();
         info!(term, "stopped the Kubernetes bridge");
+
         match ended {
             SessionEnd::Unfit(unfit) => {
                 lease.release().await;

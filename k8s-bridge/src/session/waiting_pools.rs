@@ -47,6 +47,7 @@ impl<'a> WaitingPools<'a> {
                 .flat_map(claimed_addresses)
                 .map(|(_, address)| address),
         );
+
         let claimed: BTreeSet<PoolId> = self
             .find_pending_addresses(items)
             .into_iter()
@@ -58,6 +59,7 @@ impl<'a> WaitingPools<'a> {
             .copied()
             .collect();
         let involved = self.add_overlapping_pools(claimed);
+
         let mut actions = Vec::new();
         for (pool, row) in tables
             .pools()
@@ -94,6 +96,7 @@ impl<'a> WaitingPools<'a> {
                 }));
             }
         }
+
         let mut outdated = Vec::new();
         for (address, grant) in tables
             .grants()
@@ -108,6 +111,7 @@ impl<'a> WaitingPools<'a> {
                 outdated.push((address, grant.holder));
             }
         }
+
         (actions, outdated)
     }
 

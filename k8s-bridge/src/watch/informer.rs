@@ -56,6 +56,7 @@ impl Informer {
         Watched<T>: Resource<DynamicType = ()>,
     {
         self.report.watch_is_down(T::KIND, &"not listed yet");
+
         let config = Config::default().page_size(PAGE_SIZE);
         let mut expiries = RelistBackoff::default();
         let events = watcher(
@@ -80,6 +81,7 @@ impl Informer {
             }
         });
         let mut events = pin!(events.backoff(Backoff::default()));
+
         // The keys that the list in progress has returned.
         let mut listed_keys = BTreeSet::new();
         while let Some(event) = events.next().await {
@@ -102,6 +104,7 @@ impl Informer {
                             .cache
                             .set_sync_state(T::KIND, SyncState::Synced);
                     }
+
                     let was_listed = listed.send_replace(true);
                     let objects = self.objects.cache.keys(T::KIND).len();
                     info!(

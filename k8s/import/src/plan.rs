@@ -84,6 +84,7 @@ impl Plan {
             .network
             .as_ref()
             .map(|(namespace, name)| format!("{namespace}/{name}"));
+
         let mut plan = Plan::default();
         let mut flat_path = Value::Null;
         let previous = if let Some(named) = &named {
@@ -120,8 +121,10 @@ impl Plan {
             );
             previous
         };
+
         let pools = assign_pool_names(&request.pool, previous.subnets.clone());
         plan.add_pools(&pools, objects);
+
         let mut switched = BTreeSet::new();
         // The requested network goes last, so that an interrupted import can be repeated.
         let (last, others): (Vec<&Network>, Vec<&Network>) =
@@ -142,6 +145,7 @@ impl Plan {
                     "check that NetworkAttachmentDefinition {name} has other ranges: {why}"
                 ));
             }
+
             let own = own.unwrap_or_default();
             if named.is_some()
                 && (&own.subnets, &own.network_name) == (&previous.subnets, &previous.network_name)
@@ -160,6 +164,7 @@ impl Plan {
                 switched.insert(Some(Name::from(network_id(network))));
             }
         }
+
         if named.is_none() {
             switched.insert(None);
         }
@@ -167,6 +172,7 @@ impl Plan {
         if named.is_none() {
             plan.annotate_namespaces(&pools, objects);
         }
+
         Ok(plan)
     }
 
@@ -269,6 +275,7 @@ impl Plan {
             if translate::pod_is_gone(pod) {
                 continue;
             }
+
             let about = object.reference().to_string();
             let shown = pod.reported_addresses();
             let selections = list_selections(pod);
@@ -295,6 +302,7 @@ impl Plan {
                     _ => {}
                 }
             }
+
             for shown in shown {
                 let address = shown.address;
                 let pool = pools
@@ -311,6 +319,7 @@ impl Plan {
                         .map(Selection::network_id);
                     named.filter(|_| !switched.contains(&None))
                 });
+
                 match (pool, switched.contains(&network)) {
                     (None, true) if has_family => self.conflicts.push(format!(
                         "{about} has {address}, which is outside the ranges, excluded, or the gateway: widen the \
@@ -339,6 +348,7 @@ impl Plan {
                 }
             }
         }
+
         self.holders.sort();
         self.starting.dedup();
     }

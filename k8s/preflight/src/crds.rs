@@ -93,6 +93,7 @@ fn check_standalone_crd(
         );
         return Finding::failed(finding_subject(name), found, todo);
     }
+
     let has_webhook = definition
         .spec
         .conversion
@@ -114,9 +115,11 @@ fn check_standalone_crd(
             todo,
         );
     }
+
     if is_ours {
         return Finding::passed(finding_subject(name), "is Holdfast's CRD");
     }
+
     let todo =
         "kubectl apply --server-side --field-manager=holdfast --force-conflicts -k deploy/crds";
     Finding::failed(

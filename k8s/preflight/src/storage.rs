@@ -41,6 +41,7 @@ async fn check_volumes(client: &Client, plan: &Plan) -> Result<Finding, RequestE
         Storage::Class(name) => Some(name.as_str()),
         Storage::Default => None,
     };
+
     let classes =
         with_timeout(Api::<StorageClass>::all(client.clone()).list(&ListParams::default()))
             .await?
@@ -57,6 +58,7 @@ async fn check_volumes(client: &Client, plan: &Plan) -> Result<Finding, RequestE
         || named.unwrap_or_default().to_owned(),
         ResourceExt::name_any,
     );
+
     if let Some(class) = class.filter(|class| class.provisioner != NO_PROVISIONER) {
         return Ok(Finding::passed(
             ABOUT,
@@ -66,6 +68,7 @@ async fn check_volumes(client: &Client, plan: &Plan) -> Result<Finding, RequestE
             ),
         ));
     }
+
     let volumes = Api::<PersistentVolume>::all(client.clone());
     let usable = list_all(&volumes, |volume| can_bind(volume, &name).then_some(()))
         .await?
@@ -78,6 +81,7 @@ async fn check_volumes(client: &Client, plan: &Plan) -> Result<Finding, RequestE
     if usable >= plan.replicas {
         return Ok(Finding::passed(ABOUT, count));
     }
+
     let why = match (class, named) {
         (Some(_), _) => format!("StorageClass {name} has no provisioner"),
         (None, Some(_)) => format!("StorageClass {name} does not exist"),

@@ -70,6 +70,7 @@ impl Precedence {
                 cidrs.entry(*cidr).or_default().excluded_by.push(at);
             }
         }
+
         let mut winning = BTreeSet::<&Name>::new();
         let mut overlaps = BTreeSet::new();
         let families = default_routes().map(|root| {
@@ -93,6 +94,7 @@ impl Precedence {
                 {
                     overlaps.extend(winner.map(|older| (loser.egress.clone(), older.clone())));
                 }
+
                 match enclosing.last() {
                     None => default = winner.cloned(),
                     Some((.., outer)) if *outer == winner => {}
@@ -103,11 +105,13 @@ impl Precedence {
                 }
                 enclosing.push((cidr, mentions, winner));
             }
+
             Winners {
                 default,
                 by_destination: by_destination.into_iter().collect(),
             }
         });
+
         let applied = candidates
             .iter()
             .map(|it| &it.egress)

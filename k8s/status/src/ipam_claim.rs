@@ -41,6 +41,7 @@ pub fn claim_status(
     } else {
         Vec::new()
     };
+
     let mut status = json!({"ips": live["ips"].as_array().cloned().unwrap_or_default()});
     let (reason, message) = match (refusal, row) {
         (Some(refusal), _) => (ConditionReason::INTERNAL_ERROR, refusal.message.clone()),
@@ -61,6 +62,7 @@ pub fn claim_status(
         }
         (None, _) => return None,
     };
+
     // During a live migration, that is the source.
     let users = addresses
         .iter()
@@ -68,6 +70,7 @@ pub fn claim_status(
     if let Some((_, oldest)) = users.min_by_key(|(_, row)| row.stamp.revision) {
         status["ownerPod"] = json!({"name": oldest.pod.name});
     }
+
     let holds = if reason == ConditionReason::SUCCESSFUL_ALLOCATION {
         "True"
     } else {
@@ -83,6 +86,7 @@ pub fn claim_status(
         "type": CONDITION, "status": holds, "reason": reason, "message": message,
         "lastTransitionTime": since.unwrap_or(now), "observedGeneration": generation.unwrap_or_default(),
     });
+
     status["conditions"] = others.into_iter().cloned().chain([condition]).collect();
     Some(status)
 }

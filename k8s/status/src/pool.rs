@@ -255,6 +255,7 @@ fn build_conditions(ledger: &Ledger, id: &PoolId, row: &PoolRow, usage: Usage) -
             message + &kept,
         )
     };
+
     let ready = match &row.waiting {
         None => Condition::new(
             ConditionType::Ready,
@@ -281,6 +282,7 @@ fn build_conditions(ledger: &Ledger, id: &PoolId, row: &PoolRow, usage: Usage) -
             )
         }
     };
+
     vec![exhausted, ready]
 }
 

@@ -141,6 +141,7 @@ pub fn realised_status(
     }
     let total = row.items.len();
     why.extend(describe_unallocated(shown.len(), total));
+
     let carried: Vec<&EgressAddress> = shown.iter().filter(|it| !it.node.is_empty()).collect();
     let at = realised
         .values()
@@ -171,6 +172,7 @@ pub fn realised_status(
             message,
         )
     };
+
     let (egress_node, egress_ip) = carried
         .first()
         .map(|it| (it.node.clone(), it.ip.to_string()))

@@ -117,6 +117,7 @@ pub fn reservation_status(
         cluster: cluster.into(),
         revision: ledger.tables().clock().revision,
     };
+
     let Some(row) = row else {
         let message = "the StatefulSet was never accepted: see the Accepted condition".to_owned();
         let granted = Condition::new(
@@ -138,10 +139,12 @@ pub fn reservation_status(
             holdfast,
         };
     };
+
     let holdings = ledger.holdings(id);
     let blocks = blocks(&holdings);
     let spec = row.spec.as_ref().filter(|spec| !spec.pools.is_empty());
     let (phase, mut granted) = compute_phase(ledger, id, row, spec, &holdings, times.waiting_since);
+
     let mut addresses = summarize_blocks(&blocks);
     if let Some(network) = id.network().filter(|_| !id.is_floating()).map(network_name) {
         if phase != "Granted" {
@@ -151,6 +154,7 @@ pub fn reservation_status(
             addresses = format!("{network}: {addresses}");
         }
     }
+
     let headroom: Vec<String> = ledger.headroom(id).iter().map(Range::to_string).collect();
     ReservationStatus {
         phase,

@@ -29,6 +29,7 @@ impl Accepted {
     pub fn of(tables: &Tables, object: &Object) -> Accepted {
         let metadata = object.metadata();
         let mut accepted = Accepted::default();
+
         match object {
             Object::StatefulSet(_) => {
                 let id = StatefulSetId {
@@ -46,6 +47,7 @@ impl Accepted {
                     accepted.pools = Some(spec.pools.clone());
                     accepted.fixed = Some(spec.fixed.clone());
                 }
+
                 let networks = tables
                     .reservations()
                     .range(id.on_network("")..)
@@ -72,6 +74,7 @@ impl Accepted {
                     .pools()
                     .get(&id)
                     .filter(|row| row.wanted.uid == uid(object.kind(), metadata));
+
                 let excluded = tables
                     .pool_exclusions()
                     .get(&id)
@@ -95,6 +98,7 @@ impl Accepted {
             }
             _ => {}
         }
+
         accepted
     }
 }

@@ -234,6 +234,7 @@ pub fn translate_among(
     let mut diagnostics = Diagnostics::new(object.reference());
     diagnostics.check_names(object);
     diagnostics.check_annotations(object);
+
     let excluded = accepted.exclude.clone();
     let accepted_options = accepted.options.clone();
     let action = match object {
@@ -286,6 +287,7 @@ pub fn translate_among(
             &mut diagnostics,
         ))),
     };
+
     let mut extension = Extension::default();
     match (object, &action) {
         (_, Some(Action::PutPool(put))) => {
@@ -377,6 +379,7 @@ pub fn plan_with_existing_reservations<'a>(
                         );
                     }
                 }
+
                 let has_kept = plan.keep_reservations(object, namespace, &lookup);
                 // A fixed address may belong to the network that cannot be read.
                 let is_unclear = |action: &Action| {
@@ -399,6 +402,7 @@ pub fn plan_with_existing_reservations<'a>(
                     );
                     plan.commands.push(command(action));
                 }
+
                 plan.warnings.extend(warnings);
                 plan.warnings.extend(pod::warn_of_ignored_addresses(object));
                 plan.warnings.extend(pool::warn_of_import(object));
@@ -407,6 +411,7 @@ pub fn plan_with_existing_reservations<'a>(
             Err(found) => problems.extend(found),
         }
     }
+
     plan.commands = order_pods_after_templates(plan.commands, &named);
     let egresses = plan
         .commands
@@ -416,6 +421,7 @@ pub fn plan_with_existing_reservations<'a>(
             _ => None,
         });
     plan.warnings.extend(egress::warn_of_shared_ips(egresses));
+
     if problems.is_empty() {
         Ok(plan)
     } else {

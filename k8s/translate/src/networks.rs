@@ -187,6 +187,7 @@ impl Layout {
             ));
             Vec::new()
         });
+
         let mut without_pools = Vec::new();
         for (at, one) in selected
             .iter()
@@ -208,6 +209,7 @@ impl Layout {
                     continue;
                 }
             };
+
             if pools.is_empty() {
                 pools = annotated.to_vec();
                 without_pools.push(label.clone());
@@ -234,6 +236,7 @@ impl Layout {
                 });
             }
         }
+
         if without_pools.len() > 1 && annotated.len() > 1 {
             let networks = without_pools.join(", ");
             let pools = annotated.join(",");
@@ -243,6 +246,7 @@ impl Layout {
             );
             layout.warnings.push((EventReason::AnnotationIgnored, text));
         }
+
         layout.share_annotated_pools(set, annotated, lookup);
         layout
     }

@@ -124,12 +124,14 @@ impl Task {
                 .wait_for(|it| it.routes.is_some() || !it.has_peer(&self.config, &self.peer))
                 .await,
         );
+
         let mut failures = 0_u32;
         let mut has_restarted = true;
         let mut last_error = String::new();
         let mut router_restart_end = Instant::now();
         loop {
             self.wait_for_other_daemon(peering, desired).await;
+
             let restart_time = desired.borrow().restart_time();
             let open = messages::build_open(peering, has_restarted, restart_time);
             // Each change costs a pass of the data plane and a report, so a peer that keeps failing
@@ -144,6 +146,7 @@ impl Task {
                 () = self.wait_until_removed(desired) => return,
                 attempt = BgpSession::establish(peering, &open, progress) => attempt,
             };
+
             let (error, failed) = match attempt {
                 Ok(session) => {
                     info!(peer = %peering.address, "the BGP session is established");
@@ -152,6 +155,7 @@ impl Task {
                         has_no_restart_helper,
                         ..self.build_status(State::Established, "")
                     });
+
                     let router_restart_time = session.capabilities.restart_time;
                     let began = Instant::now();
                     let Some((error, failed)) = self
@@ -160,6 +164,7 @@ impl Task {
                     else {
                         return;
                     };
+
                     // RFC 4724: only a connection that the router ends without a NOTIFICATION
                     // begins its restart.
                     let is_restart = match &error {
@@ -175,6 +180,7 @@ impl Task {
                         } else {
                             Duration::ZERO
                         };
+
                     has_restarted = false;
                     last_error.clear();
                     // A router that ends each session at once, as for a prefix limit, must not
@@ -186,6 +192,7 @@ impl Task {
                 }
                 Err(error) => (error, None),
             };
+
             let text = error.to_string();
             if text != last_error {
                 warn!(peer = %peering.address, %error, "the BGP session is down");
@@ -199,6 +206,7 @@ impl Task {
             if let Some(session) = failed {
                 session.close(error.to_notification()).await;
             }
+
             drop(
                 timeout(
                     BACKOFF.delay_after(failures),

@@ -130,6 +130,7 @@ impl DesiredState {
                     .is_some_and(|now| now.epoch == received.epoch)
             });
         }
+
         for (address, hand_over) in key_by_address(order.hand_overs, |hand_over| &hand_over.address)
         {
             if let Some(assignment) = self.assignments.get(&address) {
@@ -139,6 +140,7 @@ impl DesiredState {
                 );
             }
         }
+
         if let Some(topology) = order.topology {
             let tagged = topology.nodes.iter().filter(|node| !node.vlans.is_empty());
             self.vlans = tagged
@@ -158,6 +160,7 @@ impl DesiredState {
                 .into_iter()
                 .map(|node| (node.name, parse_all(&node.addresses)))
                 .collect();
+
             self.networks = parse_all(&topology.networks);
             self.pools = parse_all(&topology.pools);
             self.static_ips = parse_all(&topology.static_ips);
@@ -169,9 +172,11 @@ impl DesiredState {
             };
             self.named_pools = topology.named_pools.into_iter().map(pool).collect();
         }
+
         if let Some(update) = order.floating {
             self.apply_floating_update(update);
         }
+
         if order.all_routes {
             self.routes = BTreeMap::new();
             self.has_routes = true;

@@ -105,6 +105,7 @@ impl<'a> Pod<'a> {
                 PortBlocks { own, shared }
             }
         };
+
         let rest = Path {
             verdict: verdict(
                 route.selected,
@@ -118,6 +119,7 @@ impl<'a> Pod<'a> {
             is_realised: route.realised,
             ports: ports(route.port_block, route.shared_block),
         };
+
         let prefixes = route.by_destination.iter().flat_map(|destination| {
             let path = Path {
                 verdict: verdict(
@@ -137,6 +139,7 @@ impl<'a> Pod<'a> {
                 .iter()
                 .filter_map(move |cidr| Some((cidr.parse::<IpNet>().ok()?, path)))
         });
+
         Pod {
             route,
             is_local: route.node == node,
@@ -200,6 +203,7 @@ impl<'a> Plan<'a> {
                 )
             })
             .collect();
+
         let nodes = orders.nodes.values().flatten().copied().map(IpNet::from);
         let internal = [&orders.networks, &orders.pools, &options.except]
             .into_iter()
@@ -209,6 +213,7 @@ impl<'a> Plan<'a> {
         let internal: Networks = internal
             .chain(NEVER_ROUTED.map(|cidr| cidr.parse().expect("a CIDR")))
             .collect();
+
         let own = orders.nodes.get(node).map_or(&[][..], Vec::as_slice);
         let node_ip_links = network
             .node_addresses()
@@ -219,6 +224,7 @@ impl<'a> Plan<'a> {
             &internal,
             node_ip_links.chain(exits.values().map(|exit| exit.link)),
         );
+
         let is_bridge = |link: &u32| uplinks.contains(link) && network.links[link].kind == "bridge";
         let lans = network
             .main_routes
@@ -232,6 +238,7 @@ impl<'a> Plan<'a> {
         let ports = ports
             .map(|(index, port)| (index, port.name.as_str()))
             .collect();
+
         let uplinks = uplinks
             .iter()
             .map(|link| (*link, network.links[link].name.as_str()))
@@ -245,6 +252,7 @@ impl<'a> Plan<'a> {
                     .any(|address| address.network.addr() == *ip)
             })
             .collect();
+
         Plan {
             options,
             orders,

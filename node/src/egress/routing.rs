@@ -100,11 +100,13 @@ impl Routing {
             .into_iter()
             .map(|(id, error)| (id, Arc::new(error)))
             .collect();
+
         if advertised_on.is_none() {
             route_link::remove(netlink, network)?;
         }
         let route_link = advertised_on
             .map(|name| route_link::ensure_link(netlink, network, name).map_err(Arc::new));
+
         let tunnel = if forwards {
             Some(
                 desired_tunnel(network, node, options, orders)
@@ -117,6 +119,7 @@ impl Routing {
             network.our_routes.retain(|route| Some(route.link) != link);
             None
         };
+
         let mut tables = Tables {
             netlink,
             network,
@@ -135,12 +138,14 @@ impl Routing {
             .iter()
             .map(|(address, assignment)| (*address, tables.add_exit(*address, assignment)))
             .collect();
+
         set_rules(netlink, &tables.rules)?;
         let mut unwanted = network
             .our_routes
             .iter()
             .filter(|route| !tables.routes.contains(route));
         unwanted.try_for_each(|route| remove_route(netlink, route))?;
+
         Ok(Routing {
             tunnel,
             exits,
@@ -215,6 +220,7 @@ fn desired_tunnel(
         )
     };
     let (local, mtu) = found.ok_or_else(|| io::Error::other(why()))?;
+
     let family = Family::from_address(local);
     let peers = orders
         .nodes
@@ -228,8 +234,10 @@ fn desired_tunnel(
                     .find(|ip| Family::from_address(**ip) == family)?,
             ))
         });
+
     let vni = options.tunnel_vni;
     let port = options.tunnel_port;
+    // VXLAN adds 50 bytes of headers over IPv4, and 70 over IPv6.
     let mtu = mtu.saturating_sub(family.pick(50, 70));
     Ok(Tunnel {
         vni,

@@ -198,6 +198,7 @@ impl State {
             "Lease renewals by witnesses, without a leader",
             self.extensions.clone(),
         );
+
         registry.register(
             "egress_repairs",
             "Repairs of kernel state that another program had changed",
@@ -230,6 +231,7 @@ impl State {
             Unit::Seconds,
             self.steps.clone(),
         );
+
         let [packets, bytes, dropped]: [Family<Vec<(&str, String)>, Counter>; 3] =
             Default::default();
         for (address, (egress, count)) in &readings.sent {
@@ -249,6 +251,7 @@ impl State {
             "Packets dropped so that they do not leave with the wrong source IP",
             dropped,
         );
+
         let help = "Connections on this Node for which NAT found no free port";
         registry.register(
             "snat_failures",

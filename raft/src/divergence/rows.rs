@@ -49,6 +49,7 @@ impl RowComparer {
     ) -> Result<pb::CompareResponse, CompareError> {
         let turn = tokio::time::timeout_at(deadline.into(), self.comparing.lock()).await;
         let _turn = turn.map_err(|_| CompareError::InProgress)?;
+
         let index = with_deadline(deadline, self.propose_mark()).await?;
         let members = self.members.all();
         // An unreachable member must leave time to fetch the rows of diverged ones.
@@ -58,6 +59,7 @@ impl RowComparer {
             .map(|(node, ..)| self.request_rows(*node, index, None, halfway))
             .collect();
         let answers = join_all(requests).await;
+
         let digests: Vec<Option<&Bytes>> = answers
             .iter()
             .map(|answer| answer.as_ref().ok().map(|it| &it.digest))
@@ -72,6 +74,7 @@ impl RowComparer {
         let reference = majority
             .or_else(|| digests.iter().position(Option::is_some))
             .unwrap_or(0);
+
         let mut compared = Vec::new();
         for ((node, member, voter), answer) in members.iter().zip(&answers) {
             let mut difference = None;
@@ -94,6 +97,7 @@ impl RowComparer {
                     "at entry {index} its ledger differs from that of {reference_name}; {rows}"
                 ));
             }
+
             let name = member.name.clone();
             let unknown = answer.as_ref().err().map(ToString::to_string);
             compared.push(pb::ComparedMember {
@@ -104,6 +108,7 @@ impl RowComparer {
                 voter: *voter,
             });
         }
+
         Ok(pb::CompareResponse {
             index,
             members: compared,

@@ -49,19 +49,26 @@ impl DuplicateRestoreCheck {
 
     /// Of two replicas that both run this check, exactly one yields.
     fn must_yield_to(&self, other: &IdentifyResponse, is_starting: bool) -> bool {
+        // The other replica was restored from a cluster that had this one as a member.
         if other.former.contains(&self.node) {
             return true;
         }
+
         let membership = wire::decode_membership(&other.membership).unwrap_or_default();
         let members: Vec<_> = membership
             .membership()
             .nodes()
             .map(|(_, member)| &member.name)
             .collect();
+
         // The cluster that this one supersedes stops by itself.
         let is_superseded =
             self.previous_members.contains(&other.node) || members.contains(&&self.name);
         let was_restored = !other.former.is_empty() && !other.empty;
+
+        // A cluster that has gained members prevails over this sole member. Between two sole
+        // members, one that is still starting yields to one that runs, because only the latter may
+        // have allocated IPs. Otherwise the greater name yields, on which both agree.
         was_restored
             && !is_superseded
             && (members.len() > 1 || (is_starting, &self.name) > (other.is_starting, &other.name))

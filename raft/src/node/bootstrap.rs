@@ -154,6 +154,7 @@ pub(crate) async fn coordinate_bootstrap(
     let own_node = replica.node_id();
     let name = &replica.config.name;
     let join_client = replica.join_client();
+
     let mut founders = BTreeMap::new();
     for (other, address) in &replica.config.initial_members {
         let member = Member {
@@ -175,6 +176,7 @@ pub(crate) async fn coordinate_bootstrap(
     if last == BootstrapStep::Identified {
         return Ok(());
     }
+
     let mut joining = replica.cluster_record.lock().await;
     // A restarted bootstrap keeps the cluster ID.
     let group = match joining.as_ref() {
@@ -189,6 +191,7 @@ pub(crate) async fn coordinate_bootstrap(
     if last == BootstrapStep::Recorded {
         return Ok(());
     }
+
     let others = group.founders.iter().filter(|(node, _)| **node != own_node);
     for (done, (node, member)) in others.enumerate() {
         if last == BootstrapStep::Joined(done) {
@@ -206,6 +209,7 @@ pub(crate) async fn coordinate_bootstrap(
     if last < BootstrapStep::Started {
         return Ok(());
     }
+
     replica.start_as_member(&group).await?;
     let running = replica
         .running()

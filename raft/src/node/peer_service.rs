@@ -127,6 +127,7 @@ impl PeerService {
     ) -> Result<SnapshotMeta, Status> {
         let failed =
             |error: std::io::Error| Status::internal(format!("{}: {error}", file.path.display()));
+
         // The file, and the store that is made of it. Without room for both, the disk would be full
         // for the log, too.
         let wanted = head.size.saturating_mul(2);
@@ -136,6 +137,7 @@ impl PeerService {
                 "{wanted} bytes needed for a snapshot, {free:?} free"
             )));
         }
+
         let mut out = tokio::fs::File::create(&file.path).await.map_err(failed)?;
         let mut received = 0;
         let mut unsynced = 0;
@@ -154,6 +156,7 @@ impl PeerService {
                 unsynced = 0;
             }
         }
+
         if received != head.size {
             return Err(Status::data_loss(format!(
                 "{received} bytes of {}",
@@ -161,6 +164,7 @@ impl PeerService {
             )));
         }
         out.sync_all().await.map_err(failed)?;
+
         let path = file.path.clone();
         let checked =
             tokio::task::spawn_blocking(move || verify_snapshot(&path, "the leader's snapshot"))
@@ -172,6 +176,7 @@ impl PeerService {
             }
             Status::data_loss(error.to_string())
         })?;
+
         let last_log = head.last_log.as_ref().map(wire::decode_log_id);
         let membership = wire::decode_membership(&head.membership)?;
         if (meta.last_log_id, &meta.last_membership) != (last_log, &membership) {
@@ -179,6 +184,7 @@ impl PeerService {
                 "the snapshot's last entry or membership does not match its header",
             ));
         }
+
         Ok(meta)
     }
 }

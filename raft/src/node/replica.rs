@@ -100,6 +100,7 @@ impl Replica {
         if let Some(file_system) = ephemeral_storage {
             tracing::warn!(path = %dir.display(), file_system, "a reboot or a restart can erase the data directory");
         }
+
         // The lock comes first. A log that another process is writing looks like one that a crash
         // cut short.
         let lock = DirLock::acquire(&dir)?;
@@ -107,9 +108,11 @@ impl Replica {
         ensure_not_removed(&dir, &config.name)?;
         ensure_not_superseded(&dir, &config.name)?;
         ensure_not_half_restored(&dir)?;
+
         // On a full disk the reserve has to go before anything is written.
         let disk = DataDisk::new(&config.free_space, &dir);
         let reserve = Arc::new(DiskReserve::open(&dir, &disk));
+
         let identity = Identity::load_or_create(&dir, &config.name)?;
         let group = ClusterRecord::load(&dir)?;
         let log = LogStore::open(&dir.join("log"), &dir.join("log-used"), &config.name)?;
@@ -120,10 +123,12 @@ impl Replica {
         )?);
         let store = Arc::new(open_store(&dir, &config.name, &log, &snapshots)?);
         let machine = StateMachine::new(store.clone(), snapshots.clone())?;
+
         let operations = store.operations().clone();
         let log = log
             .with_telemetry(machine.telemetry())
             .with_operations(operations.clone(), machine.delays.clone());
+
         // openraft 0.9.25 purges a log that ends before the ledger
         // (`StorageHelper::get_initial_state`), and expects a snapshot of what it purges. Only a
         // disk that has lost synced records leaves such a log.
@@ -136,10 +141,12 @@ impl Replica {
             }
             .build()?;
         }
+
         let peers = Peers::new(config.connect.clone(), config.timings.connect);
         if let Some(group) = &group {
             peers.set_cluster(group.cluster);
         }
+
         let lifecycle = Lifecycle::default();
         let replica = Replica {
             options: parking_lot::Mutex::default(),

@@ -95,6 +95,7 @@ impl Guard {
         if needed == Permission::Anonymous {
             return Ok(None);
         }
+
         let is_replica = presented
             .certificate
             .as_ref()
@@ -129,6 +130,7 @@ impl Guard {
             }
             None => self.authenticate_token(presented.token.as_deref()).await?,
         };
+
         let (needed, role) = match needed {
             Permission::RoleOrReplica(needed) if is_replica => (needed, Some(needed)),
             Permission::Role(needed) | Permission::RoleOrReplica(needed) => (needed, bound),
@@ -141,6 +143,7 @@ impl Guard {
             }
             Permission::Replica | Permission::Anonymous => return Ok(None),
         };
+
         let Identity { user, groups } = identity;
         let Some(role) = role else {
             // Any tenant can request tokens. They must not evict the cached tokens of users who
@@ -153,6 +156,7 @@ impl Guard {
                 "no role is bound to user {user} or to the groups [{groups}]"
             )));
         };
+
         let caller = Caller {
             user: Some(user),
             role,

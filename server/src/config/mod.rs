@@ -185,6 +185,7 @@ impl Flags {
         let data_dir = require_option("data-dir", self.data_dir.clone())?;
         self.check_paths()?;
         self.check_minimums()?;
+
         let listen: HostPort = parse_option(
             "listen",
             self.listen.as_deref().unwrap_or(DEFAULT_LISTEN),
@@ -200,11 +201,13 @@ impl Flags {
                 ));
             }
         };
+
         if let Some(capacity) = self.default_capacity
             && capacity > 255
         {
             return Err(invalid_option("default-capacity", capacity, "0 to 255"));
         }
+
         let mut node = NodeConfig::new(name, data_dir, advertise.as_str());
         node.initial_members = self.parse_initial_members()?;
         node.connect = Connect::resolving(self.parse_static_hosts()?);
@@ -219,6 +222,7 @@ impl Flags {
             self.rollback_window.as_deref(),
             node.rollback_window,
         )?;
+
         let policy = self.policy.clone().map(Policy::from_message).transpose();
         let policy = policy.map_err(|invalid| {
             invalid_option("policy", format!("{:?}", invalid.value), &invalid.allowed)
@@ -227,6 +231,7 @@ impl Flags {
             policy,
             default_capacity: self.default_capacity,
         };
+
         let log_format = self.log_format.unwrap_or_default();
         let log_level = self
             .log_level
@@ -242,11 +247,13 @@ impl Flags {
             .as_deref()
             .map(|at| parse_option("otlp-endpoint", at, parse_otlp_endpoint))
             .transpose()?;
+
         let kubernetes = self.bridge_options()?;
         let security = self.security_config(&listen, &node)?;
         let archive = self.archive()?;
         self.clone().apply_limits_and_timings(&mut node)?;
         let gateway = self.gateway_options(&node)?;
+
         Ok(Config {
             node,
             listen,
@@ -382,6 +389,7 @@ impl Flags {
                     .any(|(name, _)| *name != node.name),
             }));
         }
+
         if let Some((key, _)) = files.iter().find(|(_, file)| file.is_none())
             && files.iter().any(|(_, file)| file.is_some())
         {
@@ -398,6 +406,7 @@ impl Flags {
                 return Err(missing_option("cert-file", &format!("{key} requires TLS")));
             }
         }
+
         if !listen.is_loopback() && self.plaintext != Some(true) {
             let why = format!("{listen} is not a loopback address, so it needs TLS or --plaintext");
             return Err(missing_option("cert-file", &why));
@@ -409,6 +418,7 @@ impl Flags {
         let node_grace = parse_duration("node-grace", self.node_grace.as_deref(), Duration::ZERO)?;
         let node_stable =
             parse_duration("node-stable", self.node_stable.as_deref(), Duration::ZERO)?;
+
         let status_rate = self
             .status_rate
             .map_or(Options::default().status_rate, |rate| rate.0);
@@ -419,6 +429,7 @@ impl Flags {
                 "64KiB to 1GiB",
             ));
         }
+
         let recheck_period = parse_positive_duration(
             "recheck-period",
             self.recheck_period.as_deref(),
@@ -431,6 +442,7 @@ impl Flags {
                 "1s to 1m",
             ));
         }
+
         let given = [
             (
                 "node-grace",
@@ -462,6 +474,7 @@ impl Flags {
                 return Err(invalid_option(key, given, "only with --kubernetes"));
             }
         }
+
         Ok(self.resolve_mode()?.map(|mode| Options {
             mode: mode.into(),
             node_grace,
@@ -539,6 +552,7 @@ impl Flags {
                 "1s to 10m",
             ));
         }
+
         let restart_lease = parse_duration(
             "egress-restart-lease",
             self.egress_restart_lease.as_deref(),
@@ -551,6 +565,7 @@ impl Flags {
                 "0s to 10m",
             ));
         }
+
         let vanish_share = self.egress_vanish_share.unwrap_or(50);
         if !(1..=100).contains(&vanish_share) {
             return Err(invalid_option(
@@ -559,6 +574,7 @@ impl Flags {
                 "1 to 100",
             ));
         }
+
         let (setting, liveness) = match self.egress_gateway {
             Some(Gateway::On) => ("on", Liveness::Session),
             Some(Gateway::ReadyNodes) => ("ready-nodes", Liveness::Both),
@@ -570,6 +586,7 @@ impl Flags {
             }
             Some(Gateway::Off) | None => return Ok(None),
         };
+
         match self.resolve_mode()? {
             Some(Mode::Standalone) => {}
             Some(Mode::Antrea) => {
@@ -587,6 +604,7 @@ impl Flags {
                 ));
             }
         }
+
         Ok(Some(GatewayOptions {
             liveness,
             lease,

@@ -369,6 +369,7 @@ impl<R: Replica> Service for ClusterService<R> {
         let status = self.replica.status().await;
         // Digest, index and revision are of the same entry, so that replicas can be compared.
         let meta = store.meta();
+
         let mut warnings = status_warnings(&status);
         warnings.extend(self.replica.list_obstacles());
         warnings.extend(
@@ -386,6 +387,7 @@ impl<R: Replica> Service for ClusterService<R> {
             .as_ref()
             .and_then(|it| it.gateway.as_ref()?.failover_blocker());
         warnings.extend(blocker.map(|why| format!("egress IPs cannot fail over, because {why}")));
+
         let (ledger_time, kubernetes) = store.read(|ledger| {
             let kubernetes = self
                 .kubernetes
@@ -397,6 +399,7 @@ impl<R: Replica> Service for ClusterService<R> {
         let v1::MemberListResponse {
             cluster_id, items, ..
         } = encode_member_list(&status);
+
         Ok(Response::new(v1::StatusResponse {
             cluster_id,
             name: status.name,

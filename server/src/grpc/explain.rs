@@ -79,6 +79,7 @@ impl ExplainQuery {
         {
             found.push(explain_address(ledger, address));
         }
+
         let name = Name::from(self.what.as_str());
         for kind in [PoolKind::IpPool, PoolKind::ExternalIpPool] {
             if self.matches_kind(&kind.to_message()) {
@@ -91,6 +92,7 @@ impl ExplainQuery {
                 ));
             }
         }
+
         for id in self.candidate_ids(ledger) {
             if self.matches_kind("StatefulSet") {
                 found.extend(
@@ -113,6 +115,7 @@ impl ExplainQuery {
                 );
             }
         }
+
         if self.matches_kind("Egress")
             && let Some(row) = ledger.tables().egresses().get(&name)
         {
@@ -124,6 +127,7 @@ impl ExplainQuery {
         if self.matches_kind("Owner") {
             found.extend(explain_owner(ledger, &name));
         }
+
         // Addresses of other allocators have no index. Finding them scans all grants, so it is the
         // last resort.
         if found.is_empty()
@@ -195,6 +199,7 @@ impl ExplainQuery {
 
 fn explain_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
     let shown = views::encode_pool(ledger, id)?;
+
     let tables = ledger.tables();
     let waits_for_it = |set: &&StatefulSetId| {
         tables
@@ -220,6 +225,7 @@ fn explain_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
         .collect();
     let more = waiters.len().saturating_sub(NAMED_MAX);
     waiters.truncate(NAMED_MAX);
+
     let mut text = match &shown.waiting {
         None => format!("is {}", shown.state),
         wait => describe_wait(wait.as_ref()),
@@ -237,6 +243,7 @@ fn explain_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
         };
         text = format!("{text}; {}{more} {verb}", waiters.join(", "));
     }
+
     if !shown.namespaces.is_empty() {
         text = format!(
             "{text}; it is restricted to Namespaces that match {}",
@@ -254,6 +261,7 @@ fn explain_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
     if !held.is_empty() {
         text = format!("{text}; still held: {}{more}", held.join(", "));
     }
+
     Some(v1::Explanation {
         pools: vec![shown],
         ..new_explanation(&id.kind.to_message(), &id.name, text)

@@ -175,6 +175,7 @@ fn encode_interval_subject(subject: &store::Subject) -> v1::Interval {
         holder: Some(answer::holder(holder)),
         ..v1::Interval::default()
     };
+
     match subject {
         store::Subject::Held {
             address,

@@ -38,6 +38,7 @@ impl Kubernetes {
         let lanes = encode_lanes(&state);
         let millis =
             |since: Instant| u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
+
         v1::KubernetesStatus {
             mode: self.mode.to_string(),
             phase: phase_name(&state.phase).to_owned(),

@@ -176,11 +176,13 @@ async fn serve_replica<R: Replica>(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
     let (stop, stopping) = channel(false);
+
     let (health, health_service) = tonic_health::server::health_reporter();
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()?;
+
     let name = replica.status().await.name;
     let (credentials, guard) = security
         .clone()
@@ -212,6 +214,7 @@ async fn serve_replica<R: Replica>(
     ))
     .add_service(health_service)
     .add_service(reflection);
+
     // The guard runs before the tracing layer, so that rejected RPCs create no spans.
     let routes = crate::traces::with_tracing(more(routes)).into_axum_router();
     let routes = Routes::from(match guard {
@@ -221,6 +224,7 @@ async fn serve_replica<R: Replica>(
         )),
         None => routes.layer(middleware::from_fn(crate::auth::allow_request)),
     });
+
     let answering = transport::serve(routes, listener, security, await_shutdown(stopping.clone()));
     let reporting = tokio::spawn(report_health(replica, health, stopping.clone()));
     let ended = tokio::select! {
@@ -237,6 +241,7 @@ async fn serve_replica<R: Replica>(
             tokio::time::sleep(GRACE).await;
         } => Ok(()),
     };
+
     reporting.abort();
     ended
 }

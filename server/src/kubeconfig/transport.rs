@@ -61,6 +61,7 @@ pub fn build_client(config: &Config, proxy: Option<Proxy>) -> Result<Client, Box
         ),
         Some(proxy) => proxy_dialer(&proxy, tls.clone()),
     };
+
     let https = || {
         let builder = HttpsConnectorBuilder::new()
             .with_tls_config(tls.clone())
@@ -77,6 +78,7 @@ pub fn build_client(config: &Config, proxy: Option<Proxy>) -> Result<Client, Box
             )),
         }
     };
+
     let pool = |connector| {
         let mut connector = TimeoutConnector::new(connector);
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
@@ -90,9 +92,11 @@ pub fn build_client(config: &Config, proxy: Option<Proxy>) -> Result<Client, Box
             .http2_initial_connection_window_size(CONNECTION_WINDOW)
             .build::<_, Body>(connector)
     };
+
     // A port-forward is a WebSocket, and HTTP/2 has no Upgrade.
     let upgrades = pool(https()?.wrap_connector(dialer.clone()));
     let others = pool(https()?.enable_http2().wrap_connector(dialer));
+
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(

@@ -23,6 +23,7 @@ pub fn add_ledger(scrape: &mut Scrape, store: &Store) {
         waiting,
         unplaced,
     } = LedgerStats::of(store);
+
     let omitted = |all: usize| all.saturating_sub(NAMED_MAX) as f64;
     scrape.add_gauges(
         "omitted_objects",
@@ -34,6 +35,7 @@ pub fn add_ledger(scrape: &mut Scrape, store: &Store) {
     );
     pools.truncate(NAMED_MAX);
     nodes.truncate(NAMED_MAX);
+
     add_pools(scrape, &pools);
     let carried = nodes
         .iter()
@@ -43,6 +45,7 @@ pub fn add_ledger(scrape: &mut Scrape, store: &Store) {
         .iter()
         .map(|(name, (_, capacity))| (&**name, f64::from(*capacity)));
     scrape.add_gauges("node_egress_capacity", "node", capacities);
+
     scrape.add_gauges(
         "waiting",
         "kind",
@@ -58,6 +61,7 @@ pub fn add_ledger(scrape: &mut Scrape, store: &Store) {
         "reason",
         unplaced.into_iter().map(|(why, count)| (why, count as f64)),
     );
+
     scrape.add_gauge(
         "grants",
         store.read(|ledger| ledger.tables().grants().len()) as f64,
@@ -75,6 +79,7 @@ pub fn add_ledger(scrape: &mut Scrape, store: &Store) {
         "set_aside_addresses",
         count_set_aside_addresses(store) as f64,
     );
+
     scrape.add_counter("history_trimmed_total", store.history_trimmed());
     scrape.add_gauge(
         "ledger_bytes",

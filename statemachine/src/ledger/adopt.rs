@@ -262,6 +262,7 @@ impl Ledger {
         for item in items {
             check_item(item)?;
         }
+
         let mut outcome = Outcome::default();
         for item in items {
             match item {
@@ -500,11 +501,13 @@ impl Ledger {
                 why,
             })
         };
+
         if let Some(why) = self.find_pool_conflict(pool, address) {
             return conflict(why);
         }
         let bound_otherwise =
             pod.and_then(|pod| self.find_binding_conflict(source, pod, id, ordinal));
+
         let held_by = self
             .tables()
             .grants()
@@ -517,6 +520,7 @@ impl Ledger {
                 return conflict(ConflictReason::Held { by });
             }
         }
+
         let other = self
             .current_address(id, ordinal, Family::of(address))
             .filter(|_| is_free);
@@ -525,6 +529,8 @@ impl Ledger {
                 return conflict(ConflictReason::OrdinalHolds { address: other });
             }
             (Some(pod), Some(_), _) | (Some(pod), _, Some(_)) if is_free => {
+                // The ordinal cannot take the address, but the Pod runs with it. So the Pod holds
+                // it directly until it is deleted: R16.24.
                 if let Err(refused) = self.check_may_replace_pod(source, pod) {
                     return conflict(ConflictReason::Refused {
                         code: refused.code().into(),
@@ -535,6 +541,7 @@ impl Ledger {
             _ if is_free => self.grant_claim_to_ordinal(source, claim),
             _ => {}
         }
+
         if let Some(why) = bound_otherwise {
             return conflict(why);
         }

@@ -394,10 +394,12 @@ impl Ledger {
                 what,
             });
         };
+
         let again = match Ledger::from_rows(self.tables().rows()) {
             Ok(again) => again,
             Err(bad) => return differs(bad.to_string()),
         };
+
         let ours = self.derived();
         let theirs = again.derived();
         let has_same_life = |node: &Name| ours.scheduler.life(node) == self.tables().life(node);
@@ -442,6 +444,7 @@ impl Ledger {
         for (what, _) in differences.iter().filter(|(_, same)| !same) {
             differs((*what).to_owned());
         }
+
         let unassigned = ours.scheduler.unassigned();
         let from_rows = theirs.scheduler.unassigned();
         if unassigned != from_rows {
@@ -449,9 +452,11 @@ impl Ledger {
                 "unassigned egress IPs: {unassigned:?}, from rows {from_rows:?}"
             ));
         }
+
         for what in self.list_stale_conditions() {
             differs(format!("wake-up condition of {what}"));
         }
+
         let placed = self.tables().placements().iter();
         let right = |(address, row): &(&IpAddr, &PlacementRow)| {
             ours.scheduler.placement(**address) == Some((row.node.clone(), row.pinned))
@@ -473,6 +478,7 @@ impl Ledger {
         let from = |first: Option<&IpAddr>| {
             first.map_or(Bound::Unbounded, |first| Bound::Excluded(*first))
         };
+
         let (grant, cooling, placement) = match after {
             Some(Key::Grant(address)) => (Some(address), None, None),
             Some(Key::Cooling(address)) => (None, Some(address), None),
@@ -488,6 +494,7 @@ impl Ledger {
             Some(Key::Attachment(id)) => (Bound::Unbounded, Bound::Excluded(id.clone())),
             _ => (Bound::Unbounded, Bound::Unbounded),
         };
+
         // A kind of row that lies before `after` is skipped entirely.
         let skip = |of: fn(IpAddr) -> Key| after.is_some_and(|after| *after > of(LAST));
         let grants = tables
@@ -514,6 +521,7 @@ impl Ledger {
             .attachments()
             .range((attachment, Bound::Unbounded))
             .map(|(k, _)| Key::Attachment(k.clone()));
+
         let after_ordinals = matches!(
             after,
             Some(Key::Placement(_) | Key::Agent(_) | Key::Attachment(_))
@@ -527,6 +535,7 @@ impl Ledger {
             .chain(agents.take_while(|_| !after_agents))
             .chain(attachments)
             .filter_map(behind);
+
         let keys: Vec<Key> = keys.take(limit).collect();
         let found = keys.iter().filter_map(|key| self.check_row(key)).collect();
         (found, keys.last().cloned())

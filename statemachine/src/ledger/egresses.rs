@@ -294,6 +294,7 @@ impl Ledger {
             Some(row) => row.created.clone(),
             None => self.creation_key(put, stamp),
         };
+
         let before = old.map(|row| row.items).unwrap_or_default();
         for item in &before {
             let kept = items
@@ -303,6 +304,7 @@ impl Ledger {
                 self.release_egress_ip(address);
             }
         }
+
         // Releasing an address has stamped the previous row.
         let freed = self.tables().egresses().get(&put.name).map(|row| row.stamp);
         let row = EgressRow {
@@ -329,6 +331,7 @@ impl Ledger {
                 },
             );
         }
+
         let mut unmet = Vec::new();
         for (position, (item, kept)) in (0u32..).zip(items) {
             if item.pool.is_none() || (*kept && item.granted().is_some()) {

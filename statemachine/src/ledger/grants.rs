@@ -103,6 +103,7 @@ impl Ledger {
         grant: &Grant,
     ) -> Result<Outcome, Rejection> {
         check_grant(grant)?;
+
         if let Owner::Pod(pod) = &grant.owner {
             if let Some(at) = pod
                 .ordinal
@@ -119,6 +120,7 @@ impl Ledger {
                 });
             }
         }
+
         let pools = self.resolve_pools(grant.kind, &grant.pools)?;
         let new = grant.owner.holder(source);
         let claimant = Claimant {
@@ -130,6 +132,7 @@ impl Ledger {
         if held.is_empty() {
             return self.allocate_for_new_owner(claimant, &pools, &grant.addresses);
         }
+
         let same_uid = uid_and_source(&held[0].1.holder).map(|(uid, _)| uid)
             == uid_and_source(&new).map(|(uid, _)| uid);
         if !same_uid {
@@ -141,11 +144,15 @@ impl Ledger {
                 check_may_release("owner", &owner, recorded, source)?;
             }
         }
+
         if !same_uid && matches!(grant.owner, Owner::Pod(_)) {
             // This is safe: a rejected grant rolls back the whole command.
             self.release_all(&held);
             return self.allocate_for_new_owner(claimant, &pools, &grant.addresses);
         }
+
+        // The owner keeps its addresses, and so does a named owner with a new UID, but only if they
+        // match the request: R9.8, R9.12.
         self.check_grants_match_request(&held, &pools, &grant.addresses)?;
         if same_uid {
             return Ok(granted_outcome(&held));
@@ -263,6 +270,7 @@ impl Ledger {
             ..
         } = claimant;
         let owner = OwnerKey::from_holder(new);
+
         let mut chosen: Vec<(PoolId, IpAddr)> = Vec::new();
         for family in Family::ALL {
             let of_family = self.pools_of_family(pools, family);
@@ -311,10 +319,13 @@ impl Ledger {
                 chosen.push(found.ok_or_else(|| self.exhausted_rejection(&open))?);
             }
         }
+
+        // The notes describe the pools as they were before the first allocation: R4.20.
         let mut outcome = Outcome::default();
         for (pool, address) in &chosen {
             self.record_allocation_notes(&owner, pool, *address);
         }
+
         for (pool, address) in chosen {
             let stamp = self.grant_address_as(address, &pool, new.clone(), claimant.identity);
             outcome
@@ -390,6 +401,7 @@ impl Ledger {
         let outside = held.iter().any(|(_, row)| {
             uid_and_source(&row.holder).is_some_and(|(uid, _)| *uid == release.uid)
         });
+
         if let Some(key) = bound
             && let Some(row) = self.tables().ordinals().get(&key)
             && let Some(pod) = &row.pod
@@ -421,6 +433,7 @@ impl Ledger {
                 ));
             }
         }
+
         let Some((_, first)) = held.first() else {
             return Ok(not_held_outcome(None, None));
         };
@@ -428,6 +441,7 @@ impl Ledger {
             return Ok(not_held_outcome(None, None));
         };
         check_may_release("owner", &release.owner, recorded, source)?;
+
         let meant = |(_, row): &&(IpAddr, GrantRow)| {
             release
                 .revision

@@ -33,6 +33,7 @@ impl Ledger {
             name: pool.clone(),
         };
         let entries = index_by_address(list);
+
         let held_by = |address| match self
             .tables()
             .grants()
@@ -65,6 +66,7 @@ impl Ledger {
             .take(OBSERVE_ENTRIES_MAX)
             .map(|entry| entry.address)
             .collect();
+
         let ordinals: BTreeSet<_> = changed
             .iter()
             .filter_map(|address| entries[address].ordinal.as_ref())
@@ -76,6 +78,7 @@ impl Ledger {
                     .as_ref()
                     .is_some_and(|ordinal| ordinals.contains(ordinal))
         };
+
         let gone = self
             .observed_addresses(&id)
             .filter(|address| !entries.contains_key(address));
@@ -103,6 +106,7 @@ impl Ledger {
                 name: pool.name,
             });
         }
+
         let entries = index_by_address(&observe.entries);
         let live: Vec<&Observed> = entries
             .values()
@@ -110,6 +114,9 @@ impl Ledger {
             .filter(|entry| self.is_in_effective_ranges(&pool, entry.address))
             .collect();
         let mut concerned: BTreeSet<StatefulSetId> = BTreeSet::new();
+
+        // The first change is made even if the budget is spent, so that each resend makes progress:
+        // R14.17.
         let begun = self.now.revision;
         let goes_on = |ledger: &Ledger| ledger.has_budget() || ledger.now.revision == begun;
         let mut left = false;
@@ -123,6 +130,7 @@ impl Ledger {
             }
             self.record_observed_holder(&pool, entry.address, to, &mut concerned);
         }
+
         let gone: BTreeSet<IpAddr> = observe
             .gone
             .iter()
@@ -140,6 +148,7 @@ impl Ledger {
             }
             self.release_address(address);
         }
+
         for id in concerned {
             if self
                 .tables()
@@ -150,6 +159,7 @@ impl Ledger {
                 self.reconcile_reservation(&id, None);
             }
         }
+
         let waiting = if left {
             vec![Waiting::Queued]
         } else {

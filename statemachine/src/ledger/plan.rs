@@ -367,6 +367,7 @@ impl Ledger {
         if needs.is_empty() {
             return Ok(Vec::new());
         }
+
         let tenant = Tenant {
             namespace: &id.namespace,
             labels: &part.spec.namespace_labels,
@@ -374,6 +375,7 @@ impl Ledger {
         if !part.fixed.is_empty() {
             return self.plan_fixed_allocations(id, part, tenant, needs);
         }
+
         let count = u32::try_from(needs.len()).unwrap_or(u32::MAX);
         let (mut pools, barred) = self.partition_pools_by_access(&part.pools, tenant, count);
         if let Some(given) = self.extend_existing_block(part, &pools, needs, most) {
@@ -387,6 +389,9 @@ impl Ledger {
         if let Some(given) = self.extend_block_by_scan(id, part.spec, &pools, &right, needs) {
             return Ok(given);
         }
+
+        // The search starts in the pool of the highest ordinal, but a wait reports the pools in the
+        // listed order: R5.23, R5.26.
         let named = pools.clone();
         if let Some((_, last)) = right.last_key_value()
             && let Some(at) = pools
@@ -411,6 +416,7 @@ impl Ledger {
                 .map(|(ordinal, address)| (*ordinal, pool.clone(), address))
                 .collect());
         }
+
         let no_room = (!named.is_empty()).then(|| self.no_room_reason(part.family, &named, count));
         Err(no_room
             .into_iter()

@@ -43,12 +43,14 @@ impl Ledger {
                 )?;
             }
         }
+
         self.release_previous_pod_grants(&pod.namespace, &pod.name, &pod.uid);
         self.unbind_ordinal(id, ordinal);
         let namesake = elsewhere(self).and_then(|at| self.tables().ordinals().get(&at)?.pod);
         if let Some(former) = namesake.filter(|bound| bound.pod.uid != pod.uid) {
             self.unbind_pod(&former.pod.uid);
         }
+
         let pod = pod.to_pod_ref();
         let stamp = self.emit(Event::Bound {
             id: id.clone(),
@@ -59,6 +61,7 @@ impl Ledger {
         if !self.tables().reservations().contains_key(id) {
             self.put_undeclared_reservation(source, id, &Name::from(""), stamp);
         }
+
         let former = self.tables().ordinals().get(&key);
         let (retained, left) = former
             .map(|row| (row.retained, row.left))
@@ -77,6 +80,7 @@ impl Ledger {
                 left,
             },
         );
+
         self.on_binding_changed(id, ordinal);
         Ok(())
     }

@@ -38,6 +38,7 @@ impl Ledger {
         else {
             return self.grant_to_owner(source, grant);
         };
+
         let bound = self
             .preferred_binding(owner)
             .filter(|_| !self.is_bindable(source, owner, &named.0, named.1));
@@ -48,6 +49,7 @@ impl Ledger {
         {
             return self.grant_to_owner(source, grant);
         }
+
         check_request_limits(&[], &grant.addresses)?;
         let was_bound = bound.is_some();
         let at = bound.unwrap_or_else(|| named.clone());
@@ -62,6 +64,7 @@ impl Ledger {
             self.put(at.clone(), row);
         }
         let outcome = self.grant_to_owner(source, grant)?;
+
         let BoundPod { pod, pools, .. } = self.binding(&at).expect("the Pod is bound");
         let (id, ordinal) = at;
         let is_news = was_bound && differs;
@@ -73,6 +76,7 @@ impl Ledger {
                 addresses: grant.addresses.clone(),
             });
         }
+
         let mut is_granted = false;
         for &address in &grant.addresses {
             if let Some(pool) = self.pool_for_running_address(&pools, address) {
@@ -88,6 +92,9 @@ impl Ledger {
                 is_granted = true;
             }
         }
+
+        // The reconcile makes such an address the current one, if it is valid and the ordinal has
+        // no valid one: R25.11.
         if is_granted
             && self
                 .tables()

@@ -69,9 +69,11 @@ impl Scheduler {
             if !listed {
                 wrong.push(format!("{ip} is not listed where it should be"));
             }
+
             if address.pinned && (address.node.is_none() || self.policy == Policy::ConsistentHash) {
                 wrong.push(format!("{ip} is pinned to nothing"));
             }
+
             let unassigned = match self.ring_of(id) {
                 Some(ring) => &self.rings[ring].unassigned,
                 None => &self.unpooled,
@@ -82,6 +84,7 @@ impl Scheduler {
                 ));
             }
         }
+
         let of = |lists: &mut dyn Iterator<Item = usize>| lists.sum::<usize>();
         let placed = self
             .addresses

@@ -273,6 +273,7 @@ impl Scheduler {
     /// Puts a Node into the rings to which it belongs now, and takes it out of the others.
     pub(super) fn update_ring_memberships(&mut self, id: u32) {
         self.needs_recompute = true;
+
         let mut recovered = Vec::new();
         for (ring_id, ring) in self.rings.iter_mut() {
             let was_disrupted = ring.is_disrupted(self.unready_share);
@@ -294,6 +295,7 @@ impl Scheduler {
                 }
                 _ => {}
             }
+
             let fits = self.nodes[id].belongs_in_ring(&ring.key);
             let at = self.nodes[id]
                 .seats
@@ -315,6 +317,7 @@ impl Scheduler {
                 }
                 _ => {}
             }
+
             // That can also be so where the Node left: a point that it shared may be the first one
             // that another Node owns.
             if ring.has_room() && !ring.unassigned.is_empty() {
@@ -324,6 +327,7 @@ impl Scheduler {
                 recovered.push(ring_id);
             }
         }
+
         for ring in recovered {
             self.mark_unready_nodes_dirty(ring);
         }

@@ -262,6 +262,7 @@ fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
     } = Settings::DEFAULT;
     let mut settings: (Policy, u32, u64, Millis) =
         (policy, default_capacity, history_rows, history_age);
+
     for (key, value) in old {
         match key[0] {
             0x10 => {
@@ -395,6 +396,7 @@ fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
             }
         }
     }
+
     let default = Settings::DEFAULT;
     if old.contains_key(&[0x11][..]) || max_replicas != default.max_replicas {
         let added = (

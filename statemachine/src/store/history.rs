@@ -303,6 +303,7 @@ impl Store {
         if oldest == 1 {
             return;
         }
+
         let mut add = |subject: Subject, stamp: Stamp| {
             let from = Edge::from_stamp(stamp);
             let is_wanted = stamp.revision < oldest
@@ -316,6 +317,7 @@ impl Store {
                 });
             }
         };
+
         if let SearchKey::Address(address) = &search_key {
             self.read(|ledger| {
                 let tables = ledger.tables();
@@ -335,6 +337,7 @@ impl Store {
             });
             return;
         }
+
         self.scan_table(Tables::grants, |address, row| {
             add(held_subject(*address, row), row.stamp);
         });

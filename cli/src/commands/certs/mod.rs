@@ -87,6 +87,7 @@ pub async fn run(args: CertsArgs) -> Result<(), Failure> {
             "--kubeconfig and --context require --secrets".to_owned(),
         ));
     }
+
     let now = OffsetDateTime::now_utc();
     let store = match (args.dir, args.secrets) {
         (Some(dir), _) => Store::Directory(dir),
@@ -96,6 +97,7 @@ pub async fn run(args: CertsArgs) -> Result<(), Failure> {
     };
     let mut previous = store.read(AUTHORITY).await?;
     let mut authority = Authority::from_files(previous.files.take())?;
+
     let replicas = args
         .replicas
         .into_iter()
@@ -105,11 +107,13 @@ pub async fn run(args: CertsArgs) -> Result<(), Failure> {
         let existing = store.read(&wanted.name).await?;
         all.push((wanted, existing));
     }
+
     let files: Vec<&Files> = all
         .iter()
         .filter_map(|(_, existing)| existing.files.as_ref())
         .collect();
     let mut messages = authority.advance_rotation(now, args.rotate_authority, &files)?;
+
     // The CA bundle is written before the first certificate that needs it.
     store
         .write(AUTHORITY, authority.to_files(), &previous)
@@ -117,6 +121,7 @@ pub async fn run(args: CertsArgs) -> Result<(), Failure> {
     store.publish_ca_bundle(&authority.trust_bundle()).await?;
     // Replicas may start as soon as they have a certificate, so the token comes before that.
     messages.extend(ensure_cluster_token(&store).await?);
+
     for (wanted, existing) in all {
         if let Some((bundle, why)) =
             authority.renew_if_needed(&wanted, existing.files.as_ref(), now)?
@@ -125,6 +130,7 @@ pub async fn run(args: CertsArgs) -> Result<(), Failure> {
             messages.push(format!("{}: {why}", wanted.name));
         }
     }
+
     if messages.is_empty() {
         messages.push("all certificates are up to date".to_owned());
     }

@@ -416,11 +416,13 @@ impl Replicas {
         let name = pod.name_any();
         let pods = self.pods();
         let what = format!("Pod {name}");
+
         eprint_line(format_args!("running {what}"));
         pods.create(&PostParams::default(), &pod)
             .await
             .map_err(api_error(&what))?;
         let mut phase = self.await_pod_start(&name).await?;
+
         // The connection has to stay open until the Pod has read everything.
         let mut attached = None;
         if let Some(file) = input.filter(|_| phase == "Running") {
@@ -447,11 +449,13 @@ impl Replicas {
                 _ = process.take_status().expect("it is taken once") => {}
             }
         }
+
         while phase == "Running" {
             tokio::time::sleep(POLL_INTERVAL).await;
             phase = self.await_pod_start(&name).await?;
         }
         drop(attached);
+
         let params = LogParams {
             container: Some(self.container.0.name.clone()),
             ..LogParams::default()
@@ -462,6 +466,7 @@ impl Replicas {
             .unwrap_or_else(|error| format!("no log: {}", cause(&error)));
         log.lines()
             .for_each(|line| eprint_line(format_args!("  {line}")));
+
         self.delete_pod(&name).await?;
         if phase == "Succeeded" {
             Ok(())

@@ -247,12 +247,14 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
         first_member,
         ..
     } = args;
+
     let unpack = |file: &Path| {
         Remains::from_snapshot(file, data_dir, name.clone(), first_member.address.clone())
     };
     // A container may have nowhere else to write.
     let temporary =
         || std::fs::create_dir_all(data_dir).and_then(|()| backup_file::create_partial(data_dir));
+
     let Some(archive) = archive else {
         let file = file.as_deref().expect("it is required without --archive");
         let remains = if let Some(mut stream) = backup_file::open_if_stream(file)? {
@@ -264,11 +266,13 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
         };
         return first_member.bootstrap_cluster(remains).await;
     };
+
     let folder = open_archive_folder(archive, group.clone()).await?;
     let copy = temporary()?;
     let index = fetch_snapshot(&folder, copy.path()).await?;
     let remains = unpack(copy.path())?;
     drop(copy);
+
     let later = stream::iter(
         folder
             .segments
@@ -295,6 +299,7 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
             replayed => replayed?,
         }
     }
+
     first_member.bootstrap_cluster(remains).await
 }
 

@@ -81,10 +81,12 @@ pub fn build_desired_reservation(
     else {
         return Ok(None);
     };
+
     let cache = &objects.cache;
     let refusal = feedback.refusal(key);
     // A StatefulSet that was never accepted has a Reservation all the same, which says why.
     let refused = refusal.as_ref().and_then(|_| cache.uid(key));
+
     let now = Timestamp::now();
     let times = Times {
         waiting_since: None,
@@ -115,6 +117,7 @@ pub fn build_desired_reservation(
             (Owner::Unchanged, Some(uid)) => Owner::StatefulSet(uid),
             (owner, _) => row.map(|_| owner)?,
         };
+
         let status = |of, row, waiting_since| {
             reservation_status(
                 rows,
@@ -141,6 +144,7 @@ pub fn build_desired_reservation(
     let Some((owner, mut status, is_known, granted)) = found else {
         return Ok(None);
     };
+
     if let Some(set) = cache.object(key) {
         for (network, pools) in
             served_networks(&set, cache.namespace(&key.namespace).as_ref(), objects)
@@ -148,6 +152,7 @@ pub fn build_desired_reservation(
             status.name_network(&network, &pools);
         }
     }
+
     for (pool, granted_at) in granted {
         // The list of a deleted pool is of no use to anyone.
         if cache.uid(&Key::pool(&pool)).is_some() {
@@ -158,11 +163,13 @@ pub fn build_desired_reservation(
             }
         }
     }
+
     if has_unchecked_floating_pod(ledger, feedback, objects, &id) {
         return Err(ListingUnknown);
     }
     put_floating_states(&mut status, feedback.floating.list_for_set(key), times.now);
     ledger.read(|rows| status.name_previous_floating_ips(rows, &id.on_network(LABEL)));
+
     let mut status = serde_json::to_value(status)
         .expect("a status holds only numbers, texts and lists, which are JSON");
     if let Some(refusal) = refusal {
@@ -186,6 +193,7 @@ pub fn build_desired_reservation(
             &time_of(now.as_second()),
         );
     }
+
     Ok(Some(DesiredReservation { owner, status }))
 }
 

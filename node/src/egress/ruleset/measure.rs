@@ -127,6 +127,7 @@ impl Plan<'_> {
             Field::ReplySource,
             selected.map(|(ip, pod)| (*ip, pod.paths.map(|it| chain(pod, it)))),
         );
+
         let request = Rule::any().not_equals(Field::Direction, REPLY);
         let retransmitted = request.clone().has_any_of(Field::Status, CONFIRMED);
         let tcp = |rule: Rule| rule.l4proto(TCP);
@@ -147,6 +148,7 @@ impl Plan<'_> {
             None,
             for_both_families(|rule| rule.vmap(OriginalSource, "paths")),
         );
+
         let attempts = [(TCP, ATTEMPTS_TCP), (UDP, ATTEMPTS_UDP)].map(|(protocol, set)| {
             table.add_map(set, SetKind::DynamicFlows, []);
             for_both_families(|rule| {
@@ -162,10 +164,12 @@ impl Plan<'_> {
                 .flatten()
                 .chain([Rule::any().goto(COUNT)]),
         );
+
         let exits = [Rule::any().oifname(tunnel::NAME)]
             .into_iter()
             .chain(fence::match_hooked_links(&self.uplinks));
         table.add_chain(COUNT_SENT, None, exits.map(|rule| rule.goto(COUNT)));
+
         // An ICMP error is no answer: a firewall on the way may have sent it.
         let answer = |rule: Rule| rule.has_none_of(Field::State, RELATED).goto(COUNT);
         let to_guest = for_both_families(|rule| {

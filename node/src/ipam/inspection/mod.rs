@@ -81,6 +81,7 @@ impl Inspector {
                 };
             }
         };
+
         let mut problems = Vec::new();
         let mut is_held_back = false;
         for (name, network) in &networks {
@@ -99,6 +100,7 @@ impl Inspector {
                         .filter_map(|bridge| self.check_uplink(&bridge)),
                 );
             }
+
             is_held_back |= !is_installed && !faults.is_empty();
             let state = if is_installed {
                 ""
@@ -111,6 +113,7 @@ impl Inspector {
                     .map(|fault| format!("{name}.conflist{state}: {fault}")),
             );
         }
+
         if installation.is_check_enabled(Check::Directories) {
             problems.extend(check_bin_dir(&installation.bin_dir));
             problems.extend(
@@ -118,6 +121,7 @@ impl Inspector {
                     .filter(|_| !networks.is_empty()),
             );
         }
+
         if installation.is_check_enabled(Check::Order) {
             let first = networks
                 .keys()
@@ -125,6 +129,7 @@ impl Inspector {
                 .min();
             problems.extend(first.and_then(|first| check_order(&installation.conf_dir, &first)));
         }
+
         if installation.is_check_enabled(Check::Sysctls) {
             let bridges = networks.values().flat_map(Conflist::bridges);
             problems.extend(
@@ -133,6 +138,7 @@ impl Inspector {
                     .collect::<BTreeSet<_>>(),
             );
         }
+
         Inspection {
             networks: (!is_held_back).then_some(networks),
             problems,

@@ -454,6 +454,7 @@ impl Rule {
                     .collect(),
             )
         };
+
         let load = match field {
             Field::Meta(key) => {
                 Expressions::Meta(vec![Meta::Key(key), Meta::DestinationRegister(REGISTER)])

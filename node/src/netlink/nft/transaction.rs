@@ -58,6 +58,7 @@ impl Transaction {
                 NfTablesMessage::NewTable(table_message(id)),
             );
         }
+
         let mut stale = Vec::new();
         for (name, chain) in &wanted.chains {
             match present.chains.get(name) {
@@ -79,6 +80,7 @@ impl Transaction {
             }
             stale.push((name, chain));
         }
+
         for (name, set) in &wanted.sets {
             match present.sets.get(name) {
                 Some(elements) if *elements == set.elements => {}
@@ -100,9 +102,12 @@ impl Transaction {
                 }
             }
         }
+
+        // The rules come after the chains and sets to which they refer.
         for (name, chain) in stale {
             self.replace_rules(id, name, &chain.rules);
         }
+
         let unwanted = present
             .chains
             .keys()

@@ -126,11 +126,13 @@ impl Trail {
         let Some(head) = &mut self.head else {
             return Ok(0);
         };
+
         while let Some(gap) = head.gaps.first().copied().filter(|gap| gap.to < since) {
             head.gaps.remove(0);
             head.advance_past(gap.resumes, gap.to);
             self.is_head_changed = true;
         }
+
         let mut dropped = 0;
         for _ in 0..steps {
             let too_old = self.queues.find_older_than(since).map(|id| (id, None));
@@ -146,12 +148,14 @@ impl Trail {
                 break;
             };
             self.changed.insert(id);
+
             if queue.len() == 0 {
                 // It only remembered a cut, which is too old to matter now.
                 head.advance_past(1, queue.oldest);
                 self.is_head_changed = true;
                 continue;
             }
+
             let place = Place {
                 queue: id,
                 number: queue.first,
@@ -160,6 +164,7 @@ impl Trail {
                 || StoreError::Damaged(format!("{place:?} of the audit trail is missing"));
             let record = place.read(staged.disk)?.ok_or_else(missing)?;
             queue.oldest = record.edge.at;
+
             if fullest.is_some() || record.edge.at < since {
                 queue.first += 1;
                 staged.remove(&place.key())?;
@@ -176,6 +181,7 @@ impl Trail {
             }
             self.queues.put(id, queue);
         }
+
         Ok(dropped)
     }
 
