@@ -171,7 +171,7 @@ pub struct ReserveSpec {
     pub replicas: u32,
     /// IPPools by name, in order of preference. If there are none, nothing is wanted any more.
     pub pools: Vec<Name>,
-    /// Fixed addresses: R5.16.
+    /// The fixed addresses. Those of each family map to the ordinals in order, from `start`: R5.16.
     pub fixed: Vec<IpAddr>,
     /// The number of addresses after the block that others get only if nothing else is free: R4.10.
     pub headroom: u32,

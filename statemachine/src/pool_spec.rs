@@ -293,7 +293,8 @@ fn parse_subnet(subnet: &Subnet) -> Result<ParsedSubnet, Rejection> {
     }
 }
 
-/// Reads every item, and makes checks 5 to 8 of R2.13.
+/// Parses the ranges. There must be one, and each must have ends of one family, in ascending order:
+/// checks 5 to 8 of R2.13.
 fn parse_ranges(specs: &[RangeSpec]) -> Result<Vec<ParsedRange>, Rejection> {
     if specs.is_empty() {
         return Err(malformed("spec.ipRanges", "[]", "at least one range"));
@@ -348,7 +349,7 @@ fn parse_ranges(specs: &[RangeSpec]) -> Result<Vec<ParsedRange>, Rejection> {
     Ok(items)
 }
 
-/// Makes checks 9 to 11 of R2.13.
+/// The ranges must be inside the subnet, have one family, and not overlap: checks 9 to 11 of R2.13.
 fn check_ranges(items: &[ParsedRange], subnet: Option<&ParsedSubnet>) -> Result<(), Rejection> {
     if let Some(network) = subnet.map(|subnet| subnet.network) {
         for item in items {

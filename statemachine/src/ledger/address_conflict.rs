@@ -104,8 +104,8 @@ impl Ledger {
         Ok(Outcome::default())
     }
 
-    /// R25.12. While the address may be in use, the answer may have come from an earlier sandbox or
-    /// Pod.
+    /// Whether a declined address is given up: R25.12. While the address may be in use, the answer
+    /// may have come from an earlier sandbox or Pod.
     fn can_release_conflicting_address(
         &self,
         pod: &PodRef,

@@ -96,7 +96,8 @@ pub(super) fn is_same_owner(a: &Holder, b: &Holder) -> bool {
 }
 
 impl Ledger {
-    /// R9.1 to R9.14. A Pod with an ordinal is bound: R7.1, R7.2, R7.5.
+    /// Allocates addresses to a named owner or a single Pod, unless it has them already: R9.1 to
+    /// R9.14. A Pod with an ordinal is bound instead: R7.1, R7.2, R7.5.
     pub(super) fn grant_to_owner(
         &mut self,
         source: &Source,
@@ -384,7 +385,8 @@ impl Ledger {
         }
     }
 
-    /// R7.9 to R7.12 for a Pod that is bound, and R9.15 to R9.17 for all others.
+    /// Unbinds a Pod that is bound (R7.9 to R7.12), and releases the addresses of any other owner
+    /// (R9.15 to R9.17).
     pub(super) fn release_grant(
         &mut self,
         source: &Source,

@@ -417,7 +417,8 @@ impl Ledger {
         self.begin_pool_work(pool);
     }
 
-    /// Begins work on a pool: R18.26, R18.28. R18.27
+    /// Starts a pool reconcile at the first object that refers to the pool, if any does: R18.26 to
+    /// R18.28.
     fn begin_pool_work(&mut self, pool: &PoolId) {
         if let Some(next) = self
             .derived()

@@ -125,7 +125,7 @@ impl Model {
         }
     }
 
-    /// R16.3, R16.4
+    /// Applies one step of an adoption. A second `End` is a no-op: R16.3, R16.4.
     pub(super) fn adopt(&mut self, source: &Source, adopt: &Adopt) -> Verdict {
         match adopt {
             Adopt::Begin { mode } => self.begin(*mode),
@@ -155,7 +155,7 @@ impl Model {
         }
     }
 
-    /// R16.1, R16.2, R17.1, R17.2
+    /// Begins an adoption, and fixes the cluster's mode: R16.1, R16.2, R17.1, R17.2.
     fn begin(&mut self, mode: Mode) -> Verdict {
         if let Some(row) = &self.adoption {
             let same = row.mode == mode;
@@ -185,7 +185,7 @@ impl Model {
             stamp: Stamp::default(),
         });
         if mode == Mode::Antrea {
-            // R22.7
+            // Mode `antrea` has no sessions, so the liveness is reset: R22.7.
             self.set_liveness(Liveness::Kubelet);
         }
         self.emit(Event::AdoptionBegun { mode });
@@ -198,7 +198,8 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R16.9, R16.10, R16.12
+    /// Validates the batch, then adopts its items in order, and notes each conflict: R16.9, R16.10,
+    /// R16.12.
     fn adopt_items(&mut self, source: &Source, items: &[AdoptItem]) -> Verdict {
         if items.len() > 256 {
             return Err(malformed("held"));
@@ -255,7 +256,7 @@ impl Model {
         })
     }
 
-    /// R16.38 to R16.40
+    /// Takes the listed addresses from their holders, without a cool-down: R16.38 to R16.40.
     fn revoke(&mut self, used: &[(IpAddr, Holder)]) -> Verdict {
         if used.len() > 256 {
             return Err(malformed("revoke"));
@@ -297,7 +298,7 @@ impl Model {
         })
     }
 
-    /// R16.11, R16.13
+    /// Counts and emits a conflict the first time that it occurs: R16.11, R16.13.
     fn record_conflict(&mut self, conflict: &Conflict) {
         let row = self.adoption.as_mut().expect("an adoption is in progress");
         if row.conflicts.contains(conflict) || row.others.contains(&conflict.fingerprint()) {
@@ -312,7 +313,8 @@ impl Model {
         self.emit(Event::Conflict(conflict.clone()));
     }
 
-    /// R16.14
+    /// Adopts an address if it is usable in a known pool. Returns its claimant and any conflict:
+    /// R16.14.
     fn adopt_address(
         &mut self,
         source: &Source,
@@ -341,7 +343,8 @@ impl Model {
         (claimant, why)
     }
 
-    /// R16.15 to R16.18, R16.32
+    /// Allocates a free address to a named owner or a Pod, or returns the conflict: R16.15 to
+    /// R16.18, R16.32.
     fn adopt_by_owner(
         &mut self,
         source: &Source,
@@ -385,7 +388,8 @@ impl Model {
         None
     }
 
-    /// R16.19, R16.21 to R16.25, R16.33
+    /// Allocates a free address to an ordinal and binds its Pod, or returns the conflict: R16.19,
+    /// R16.21 to R16.25, R16.33.
     fn adopt_by_ordinal(
         &mut self,
         source: &Source,
@@ -475,7 +479,8 @@ impl Model {
         bound_otherwise
     }
 
-    /// R16.24, R16.34
+    /// Makes an address a Pod's direct grant, after releasing those of its predecessor: R16.24,
+    /// R16.34.
     fn hold_by_pod(
         &mut self,
         source: &Source,
@@ -497,7 +502,8 @@ impl Model {
         Ok(())
     }
 
-    /// R16.19, R16.20
+    /// Makes an address an ordinal's current one, and creates a missing reservation: R16.19,
+    /// R16.20.
     fn hold_by_ordinal(
         &mut self,
         source: &Source,
@@ -540,7 +546,7 @@ impl Model {
             });
     }
 
-    /// R16.26 to R16.30
+    /// Declares an Egress as `PutEgress` does. Each unavailable IP is a conflict: R16.26 to R16.30.
     fn adopt_egress(
         &mut self,
         source: &Source,
@@ -593,7 +599,7 @@ impl Model {
         named.into_iter().filter_map(reason).collect()
     }
 
-    /// R16.31
+    /// Places an unplaced IP of the Egress on the given Node, if that is eligible: R16.31.
     fn place_as_told(&mut self, egress: &Name, address: IpAddr, node: &Name) {
         let Some(row) = self.egresses.get(egress) else {
             return;

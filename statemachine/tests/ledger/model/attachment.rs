@@ -19,7 +19,7 @@ use super::reservation::pod_ref;
 use super::search::ip_pool;
 use super::{Model, Verdict};
 
-/// R21.6
+/// An identifier has 1 to 512 bytes: R21.6.
 fn check_text(field: &str, text: &str) -> Result<(), Rejection> {
     if (1..=512).contains(&text.len()) {
         Ok(())
@@ -28,7 +28,7 @@ fn check_text(field: &str, text: &str) -> Result<(), Rejection> {
     }
 }
 
-/// R21.6
+/// Checks the limits of an Attach's fields: R21.6.
 fn check_attach(attach: &Attach) -> Result<(), Rejection> {
     check_text("container", &attach.id.container)?;
     check_text("interface", &attach.id.interface)?;
@@ -76,7 +76,8 @@ impl Model {
             .count()
     }
 
-    /// R21.2, R21.3
+    /// Records a Node's agent, unless the Node is out of service or another agent has attachments
+    /// there: R21.2, R21.3.
     pub(super) fn put_agent(&mut self, put: &PutAgent) -> Verdict {
         let PutAgent {
             node,
@@ -117,7 +118,7 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R21.4
+    /// The Node must have an agent with this boot: R21.4.
     fn check_agent(&self, node: &Name, boot: &Name) -> Result<(), Rejection> {
         check_text("boot", boot)?;
         let is_agent = self.agents.get(node).is_some_and(|row| row.boot == *boot);
@@ -128,7 +129,7 @@ impl Model {
         }
     }
 
-    /// R21.5
+    /// Removes the agent, unless its Node is declared and has attachments: R21.5.
     pub(super) fn delete_agent(&mut self, delete: &DeleteAgent) -> Verdict {
         self.check_agent(&delete.node, &delete.boot)?;
         if self.count_attachments(&delete.node) == 0 || !self.nodes.contains_key(&delete.node) {
@@ -137,7 +138,7 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R21.5
+    /// Deletes the agent's record, if there is one: R21.5.
     pub(super) fn remove_agent(&mut self, node: &Name) {
         if self.agents.remove(node).is_some() {
             self.emit(Event::AgentRemoved { node: node.clone() });
@@ -145,7 +146,8 @@ impl Model {
         }
     }
 
-    /// R21.1, R21.7 to R21.10, R21.15, R21.16, R26.6
+    /// Records an attachment with its predecessor's addresses, or else those of `choose`, unless
+    /// they are in use: R21.1, R21.7 to R21.10, R21.15, R21.16, R26.6.
     pub(super) fn attach(
         &mut self,
         attach: &Attach,
@@ -207,7 +209,7 @@ impl Model {
                 });
             }
 
-            // R25.22
+            // An address that another sandbox names is withheld: R25.22.
             let itself = format!(
                 "Pod {}/{} on Node {}",
                 attach.pod.namespace, attach.pod.name, id.node
@@ -268,7 +270,7 @@ impl Model {
             .collect()
     }
 
-    /// R26.1, R26.4, R26.5
+    /// The claim's address in each family of the listed pools: R26.1, R26.4, R26.5.
     pub(super) fn claimed_addresses(
         &self,
         command: &AttachClaim,
@@ -346,7 +348,8 @@ impl Model {
         Ok(pools)
     }
 
-    /// R21.11
+    /// The listed pools, unless another Pod of this name is still bound or holds an address:
+    /// R21.11.
     fn pools_to_attach(&self, attach: &Attach) -> Result<Vec<PoolId>, Rejection> {
         let pools = self.known_pools(attach)?;
         let bound = self
@@ -377,7 +380,7 @@ impl Model {
         Ok(pools)
     }
 
-    /// R21.12, R21.14
+    /// For each family, the Pod's own address, or else a new direct grant: R21.12, R21.14.
     pub(super) fn addresses_to_attach(
         &mut self,
         source: &Source,
@@ -420,7 +423,7 @@ impl Model {
             uid,
             ..
         } = attach.pod.clone();
-        // R21.23
+        // A Pod has at most 32 direct grants, so that a Node cannot exhaust a pool: R21.23.
         if !lacking.is_empty() && self.held_by_pod(&namespace, &name).len() >= 32 {
             return Err(malformed("interface"));
         }
@@ -484,7 +487,7 @@ impl Model {
         own
     }
 
-    /// R21.21
+    /// The address that a bound Pod uses or, if that is retired, its ordinal's current one: R21.21.
     fn reserved_address(
         &self,
         (id, ordinal): &(StatefulSetId, u32),
@@ -497,7 +500,7 @@ impl Model {
             .or(current)
     }
 
-    /// R21.13
+    /// A bound Pod gets no new address while its ordinal is still due one: R21.13.
     fn refuse_unreserved(
         &self,
         at: (StatefulSetId, u32),
@@ -525,7 +528,7 @@ impl Model {
         })
     }
 
-    /// R21.8, R21.17
+    /// Ends an attachment, and remembers it, so that a late Attach is rejected: R21.8, R21.17.
     pub(super) fn detach(&mut self, detach: &Detach) -> Verdict {
         let id = &detach.id;
         check_text("container", &id.container)?;
@@ -563,7 +566,7 @@ impl Model {
             .cloned()
     }
 
-    /// R21.17, R21.20
+    /// Removes an attachment. A kept address that nothing else uses starts to cool: R21.17, R21.20.
     pub(super) fn end_attachment(&mut self, id: &AttachmentId) {
         let row = self.attachments.remove(id).expect("it is recorded");
         for one in &row.addresses {

@@ -28,7 +28,8 @@ impl Model {
         self.spent >= u64::from(self.settings().entry_changes)
     }
 
-    /// R1.8, R1.9, R18.8, R4.6, R19.8, R21.18
+    /// Processes the expired deadlines in time order, while budget remains: R1.8, R1.9, R18.8,
+    /// R4.6, R19.8, R21.18.
     pub(super) fn deadlines(&mut self) {
         while !self.is_spent() {
             let retentions = self.ordinals.iter().filter_map(|((id, ordinal), row)| {
@@ -70,7 +71,7 @@ impl Model {
         }
     }
 
-    /// R28.5
+    /// The deadlines of remembered addresses and of displaced owners: R28.5.
     fn ends_of_memories(&self) -> impl Iterator<Item = (Millis, Passed)> {
         let remembered = self.remembered.iter().map(|(address, row)| {
             (
@@ -86,7 +87,7 @@ impl Model {
         )
     }
 
-    /// R6.11, R6.12
+    /// Releases an ordinal whose retention has expired, unless it is desired again: R6.11, R6.12.
     fn end_retention(&mut self, id: &StatefulSetId, ordinal: u32) {
         if Model::is_wanted(self.spec(id).as_ref(), ordinal) {
             self.retain(id, ordinal, None);
@@ -96,7 +97,7 @@ impl Model {
         }
     }
 
-    /// R18.9, R8.7
+    /// Runs pending work until none can proceed, or the budget is spent: R18.9, R8.7.
     pub(super) fn consequences(&mut self) {
         while !self.is_spent() && self.go_on() {}
     }
@@ -138,7 +139,7 @@ impl Model {
                 })
     }
 
-    /// R16.38
+    /// Lets the waiting pools take effect that can, as at the end of a `Revoke`: R16.38.
     pub(super) fn let_pools_go_on(&mut self) -> bool {
         self.waiters()
             .into_iter()
@@ -205,7 +206,7 @@ impl Model {
             .collect()
     }
 
-    /// R3.13
+    /// A waiting pool takes effect if it is in the set that can do so together: R3.13.
     fn pool_goes_on(&mut self, id: &PoolId) -> bool {
         let together = self.pools_that_can_be_met();
         let met = together.contains(id);
@@ -215,7 +216,8 @@ impl Model {
         met
     }
 
-    /// R8.2, R8.6
+    /// A waiting reservation is reconciled if it is satisfiable, or has only been deferred: R8.2,
+    /// R8.6.
     fn reservation_goes_on(&mut self, id: &StatefulSetId) -> bool {
         let passes = |waiting: &Waiting| matches!(waiting, Waiting::Queued | Waiting::NotAdopted);
         let waiting = self.reservations[id].waiting.clone();
@@ -227,7 +229,7 @@ impl Model {
         goes
     }
 
-    /// R8.4, R8.6
+    /// A waiting Egress item is served if it is satisfiable, or has only been deferred: R8.4, R8.6.
     fn item_goes_on(&mut self, name: &Name, item: usize) -> bool {
         let waiting = self.egresses[name].items[item].waiting.clone();
         let passes = waiting
@@ -261,7 +263,8 @@ impl Model {
         self.continue_work(id);
     }
 
-    /// R5.9, R18.16 to R18.18, R18.21 to R18.23, R6.3, R18.3
+    /// Continues the reconcile of a reservation, as far as the budget allows: R5.9, R18.16 to
+    /// R18.18, R18.21 to R18.23, R6.3, R18.3.
     fn continue_work(&mut self, id: &StatefulSetId) {
         if self.is_spent() {
             return;
@@ -278,7 +281,7 @@ impl Model {
                 Some(self.serve(id)).filter(|served| !served.stopped)
             };
 
-            // R5.27
+            // A reason names the holder as it was before any address was restored: R5.27.
             for waiting in done.iter_mut().flat_map(|served| &mut served.waiting) {
                 if let Waiting::AddressHeld { address, by } = waiting
                     && let Some(grant) = unrestored.get(address)

@@ -28,7 +28,7 @@ impl Model {
             .is_some_and(CoolingRow::is_closed)
     }
 
-    /// R25.1
+    /// The first reason for which an address is withheld: R25.1.
     pub(super) fn withheld(&self, address: IpAddr) -> Option<Withheld> {
         if self.clock.rules < 2 {
             return None;
@@ -77,7 +77,7 @@ impl Model {
             .collect()
     }
 
-    /// R25.3, R25.4, R25.17
+    /// Why an owner cannot have an address that it requests: R25.3, R25.4, R25.17.
     pub(super) fn withheld_by_name(&self, address: IpAddr, owner: &Holder) -> Option<Withheld> {
         self.withheld_from(address, owner)
             .filter(|_| !self.adopting() && !self.is_closed(address))
@@ -137,7 +137,7 @@ impl Model {
             .map(Withheld::NamedBy)
     }
 
-    /// R25.16
+    /// Replaces the addresses that an object names: R25.16.
     pub(super) fn withhold(
         &mut self,
         Withhold {
@@ -148,7 +148,7 @@ impl Model {
             return Err(malformed("addresses"));
         }
 
-        // R25.21
+        // A sandbox names nothing if its Node has no agent, or has detached it: R25.21.
         let is_running = self.agents.get(&user.namespace).is_some_and(|agent| {
             !agent
                 .detached
@@ -177,7 +177,8 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R25.5
+    /// The notes on the withheld addresses that are held, among those that a command concerns:
+    /// R25.5.
     pub(super) fn notes_on_withheld(&self, action: &Action) -> Vec<Note> {
         let is_concerned = |address: &IpAddr| match action {
             Action::PutPool(put) => self.gives(&put.pool, *address),
@@ -210,7 +211,7 @@ impl Model {
         notes.take(16).collect()
     }
 
-    /// R25.6, R25.7
+    /// Puts a pool, and replaces its excluded ranges and its options: R25.6, R25.7.
     pub(super) fn put_pool_excluding(
         &mut self,
         source: &Source,
@@ -246,7 +247,7 @@ impl Model {
         Ok(outcome)
     }
 
-    /// R25.6, R25.7
+    /// Puts a Node, and replaces its addresses: R25.6, R25.7.
     pub(super) fn put_node_at(
         &mut self,
         source: &Source,
@@ -277,7 +278,8 @@ impl Model {
         Ok(outcome)
     }
 
-    /// R25.8, R25.10, R25.11
+    /// Handles a Grant, and records the addresses that a StatefulSet's Pod runs with: R25.8,
+    /// R25.10, R25.11.
     pub(super) fn grant_running(&mut self, source: &Source, grant: &Grant) -> Verdict {
         let Owner::Pod(
             owner @ PodOwner {
@@ -363,7 +365,8 @@ impl Model {
         Ok(outcome)
     }
 
-    /// R25.12 to R25.15
+    /// Gives up an address for which another host has answered, if nothing needs to keep it: R25.12
+    /// to R25.15.
     pub(super) fn decline(&mut self, decline: &Decline) -> Verdict {
         let Decline {
             node,

@@ -11,7 +11,7 @@ use holdfast_statemachine::{Event, Name, Outcome, PoolId, PoolKind, Rejection, S
 use super::outcome::{malformed, not_held, other_source};
 use super::{Model, Verdict};
 
-/// R10.1
+/// Validates the items of an Egress: R10.1.
 fn check(items: &[EgressItem]) -> Result<(), Rejection> {
     if items.is_empty() {
         return Err(malformed("items"));
@@ -107,7 +107,8 @@ impl Model {
         })
     }
 
-    /// R10.12, R11.44
+    /// Declares an Egress, and records whether it is zonal. Its items wait if the budget is spent:
+    /// R10.12, R11.44.
     pub(super) fn put_egress(
         &mut self,
         source: &Source,
@@ -223,7 +224,7 @@ impl Model {
             .unwrap_or_default()
     }
 
-    /// R10.20
+    /// The key that orders Egresses, from the creation timestamp or else the entry's time: R10.20.
     fn creation_key(&self, put: &PutEgress) -> CreationKey {
         let name = put.name.clone();
         if let Some(seconds) = put.created {
@@ -304,7 +305,7 @@ impl Model {
         None
     }
 
-    /// R10.11
+    /// Records why an item waits. It keeps the revision of its first wait: R10.11.
     pub(super) fn item_waits(&mut self, name: &Name, item: usize, waiting: Waiting) {
         let next = self.clock.revision + 1;
         let row = &mut self.egresses.get_mut(name).expect("it is there").items[item];
@@ -321,7 +322,7 @@ impl Model {
         });
     }
 
-    /// R10.18
+    /// Deletes the Egress with this UID: R10.18.
     pub(super) fn delete_egress(&mut self, source: &Source, delete: &DeleteEgress) -> Verdict {
         let Some(row) = self.egresses.get(&delete.name) else {
             return Ok(not_held(None));
@@ -339,7 +340,7 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R10.18, R15.3
+    /// Removes the rows of an Egress, and then releases its IPs in order: R10.18, R15.3.
     pub(super) fn remove_egress(&mut self, name: &Name) {
         let row = self.egresses.remove(name).expect("it is there");
         self.rests.remove(name);

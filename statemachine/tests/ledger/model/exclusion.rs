@@ -8,7 +8,7 @@ use holdfast_statemachine::{Event, Name, Outcome, PoolId};
 use super::outcome::malformed;
 use super::{Model, Verdict};
 
-/// R23.7
+/// Whether a Node's exclusions are within the limits: R23.7.
 fn is_in_bounds((node, pools): &(Name, BTreeSet<Name>)) -> bool {
     (1..=253).contains(&node.len())
         && pools.len() <= 64
@@ -16,7 +16,7 @@ fn is_in_bounds((node, pools): &(Name, BTreeSet<Name>)) -> bool {
 }
 
 impl Model {
-    /// R23.5 to R23.7, R11.23
+    /// Replaces the excluded pools of each listed Node, in name order: R23.5 to R23.7, R11.23.
     pub(super) fn put_exclusions(&mut self, put: &PutExclusions) -> Verdict {
         if put.nodes.len() > 32 || !put.nodes.iter().all(is_in_bounds) {
             return Err(malformed("nodes"));
@@ -58,7 +58,7 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R23.8
+    /// Exclusions apply only while sessions decide which Nodes are live: R23.8.
     pub(super) fn is_excluded(&self, node: &Name, pool: &PoolId) -> bool {
         self.liveness.unwrap_or_default() != Liveness::Kubelet
             && self

@@ -17,7 +17,7 @@ use super::{Model, Verdict};
 use crate::fixture::external;
 
 impl Model {
-    /// R29.2
+    /// The first ExternalIPPool that lacks the option `floating`: R29.2.
     pub(super) fn not_floating(&self, pools: &[PoolId]) -> Option<Barred> {
         let is_open = |pool: &PoolId| {
             pool.kind == PoolKind::IpPool
@@ -29,7 +29,8 @@ impl Model {
             .map(|pool| Barred::NotFloating { pool: pool.clone() })
     }
 
-    /// R29.20
+    /// The overlap of the first pool that has no ranges in effect, for which a floating reservation
+    /// waits: R29.20.
     pub(super) fn overlap_of_heir(&self, pools: &[PoolId]) -> Option<Waiting> {
         pools
             .iter()
@@ -44,14 +45,14 @@ impl Model {
             || self.grants.values().any(|row| matches!(&row.holder, Holder::Pod { pod, .. } if pod.uid == *uid && pod.interface.as_deref() == Some("floating_ip")))
     }
 
-    /// R29.7
+    /// Deletes a Pod's record once it has neither a floating binding nor a floating IP: R29.7.
     pub(super) fn end_floating(&mut self, uid: &Name) {
         if !self.floats(uid) {
             self.floating.remove(uid);
         }
     }
 
-    /// R29.3 to R29.6
+    /// Binds a Pod or allocates its floating IPs, and records where it runs: R29.3 to R29.6.
     pub(super) fn float(&mut self, source: &Source, float: &Float) -> Verdict {
         let pod = &float.pod;
         if float.pools.is_empty() {
@@ -82,7 +83,7 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R29.6
+    /// Records a Pod's Node, sandbox and Pod IPs, and emits `Put` for a change: R29.6.
     fn locate(&mut self, float: &Float, node: &Name) {
         let pod = &float.pod;
         let old = self.floating.get(&pod.uid).cloned().unwrap_or_default();
@@ -116,7 +117,7 @@ impl Model {
         all.into_iter().find(|(id, _)| id.is_floating())
     }
 
-    /// R29.10
+    /// A Pod's one floating IP of a family: R29.10.
     fn floating_ip(&self, uid: &Name, family: Family) -> Option<IpAddr> {
         let direct = self.grants.iter().find(|(address, row)| {
             Family::of(**address) == family
@@ -134,7 +135,7 @@ impl Model {
             .any(|family| self.floating_ip(uid, family).is_some())
     }
 
-    /// R29.10
+    /// Pins an address of its ordinal to a Pod, without an event: R29.10.
     pub(super) fn pin_silently(&mut self, at: (StatefulSetId, u32), uid: &Name, address: IpAddr) {
         let old = self.running.remove(&at).filter(|row| row.uid == *uid);
         let mut addresses = old.map(|row| row.addresses).unwrap_or_default();
@@ -168,7 +169,8 @@ impl Model {
         });
     }
 
-    /// R29.15
+    /// Pins to each bound Pod the floating IPs that it uses, at the raise to cluster version 6:
+    /// R29.15.
     pub(super) fn pin_all(&mut self) {
         for (at, row) in self.ordinals.clone() {
             for family in Family::ALL.into_iter().filter(|_| at.0.is_floating()) {
@@ -181,7 +183,8 @@ impl Model {
         }
     }
 
-    /// R29.10 to R29.14
+    /// Gives a Pod the floating IPs that it lacks, from its ordinal or else from the pools: R29.10
+    /// to R29.14.
     fn float_for_life(&mut self, source: &Source, float: &Float) -> Result<(), Rejection> {
         let uid = &float.pod.uid;
         let at = self.floating_ordinal(uid);
@@ -267,7 +270,7 @@ impl Model {
         }
     }
 
-    /// R29.13
+    /// The pools that select a Node. Each family must keep one: R29.13.
     fn pools_selecting(&self, pools: &[PoolId], node: &Name) -> Result<Vec<PoolId>, Rejection> {
         let labels = &self.nodes.get(node).ok_or(unknown("Node", node))?.labels;
         let mut left = pools.to_vec();
@@ -283,7 +286,7 @@ impl Model {
         }
     }
 
-    /// R29.5, R29.12
+    /// Allocates floating IPs that no reservation provides: R29.5, R29.12.
     fn allocate_floating(&mut self, source: &Source, float: &Float) -> Result<(), Rejection> {
         let mut pools: Vec<PoolId> = float.pools.iter().map(|name| external(name)).collect();
         if let Some(pool) = pools.iter().find(|pool| !self.pools.contains_key(pool)) {

@@ -31,7 +31,7 @@ fn holder_of(owner: &Owner, source: &Source) -> Holder {
     }
 }
 
-/// R1.14
+/// Only the source that requested a grant or a binding, or `api`, may end it: R1.14.
 pub(super) fn may_end(
     source: &Source,
     recorded: &Source,
@@ -79,7 +79,7 @@ impl Model {
             .collect()
     }
 
-    /// R9.5, R7.2, R7.5
+    /// Validates a Grant, and then binds the Pod or allocates to the owner: R9.5, R7.2, R7.5.
     pub(super) fn grant(&mut self, source: &Source, grant: &Grant) -> Verdict {
         let of_ordinal = matches!(
             &grant.owner,
@@ -173,7 +173,8 @@ impl Model {
         Ok(())
     }
 
-    /// R9.6, R3.29, R9.8, R9.10, R9.12, R9.13
+    /// Allocates to an owner, unless it or its predecessor holds addresses already: R9.6, R3.29,
+    /// R9.8, R9.10, R9.12, R9.13.
     fn grant_owner(&mut self, source: &Source, owner: &Holder, grant: &Grant) -> Verdict {
         let pools: Vec<PoolId> = grant
             .pools
@@ -238,7 +239,7 @@ impl Model {
         families.any(|family| !covered(family)).then(|| held[0])
     }
 
-    /// R9.1 to R9.4, R4.16, R20.10
+    /// Allocates one address of each family of the pools, or nothing: R9.1 to R9.4, R4.16, R20.10.
     pub(super) fn grant_new(
         &mut self,
         (owner, identity): (&Holder, Option<&Name>),
@@ -326,7 +327,7 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R7.9 to R7.12, R9.15 to R9.17
+    /// Unbinds a Pod, or releases an owner's addresses: R7.9 to R7.12, R9.15 to R9.17.
     pub(super) fn release_grant(&mut self, source: &Source, release: &ReleaseGrant) -> Verdict {
         let (held, bound) = match &release.owner {
             OwnerRef::Named(name) => {
@@ -402,7 +403,8 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R14.1 to R14.5, R14.8
+    /// Deletes the listed objects that have not changed since the list began, and counts the
+    /// others: R14.1 to R14.5, R14.8.
     pub(super) fn sweep(&mut self, source: &Source, sweep: &Sweep) -> Verdict {
         if sweep.gone.len() > 256 {
             return Err(malformed("gone"));

@@ -47,7 +47,8 @@ impl Model {
         false
     }
 
-    /// R29.17
+    /// Whether a selector matches a Namespace, by its name or by all labels recorded for it:
+    /// R29.17.
     fn selects_namespace(&self, selector: &Selector, namespace: &Name) -> bool {
         let name = Labels::from([("kubernetes.io/metadata.name".into(), namespace.clone())]);
         let mut keys = selector
@@ -75,7 +76,7 @@ impl Model {
         !known.is_empty() && known.iter().all(|labels| selector.matches(labels))
     }
 
-    /// R29.18
+    /// Moves retired ranges and their grants from a deleted pool to its heir: R29.18.
     fn move_part(&mut self, deleted: &PoolId, heir: &PoolId, part: &[Range]) {
         for range in part {
             for (address, mut grant) in self.grants.clone() {

@@ -11,7 +11,7 @@ use super::outcome::malformed;
 use super::{Model, Verdict};
 
 impl Model {
-    /// R19.1 to R19.5, R19.12 to R19.14
+    /// Records a lost Pod on each address that it may still use: R19.1 to R19.5, R19.12 to R19.14.
     pub(super) fn lose_pod(&mut self, command: &LosePod) -> Verdict {
         if command.node.as_ref().is_some_and(Name::is_empty) {
             return Err(malformed("node"));
@@ -143,7 +143,7 @@ impl Model {
             .map(move |(address, row)| (end(row), *address))
     }
 
-    /// R19.8
+    /// Deletes an address's record of lost Pods, which have all terminated: R19.8.
     pub(super) fn end_lost_pods(&mut self, address: IpAddr) {
         self.lost.remove(&address);
         self.pods_ended(address);
@@ -189,7 +189,7 @@ impl Model {
         });
     }
 
-    /// R12.15, R12.16, R21.5
+    /// Fences a Node whose kubelet is not ready, and removes its agent: R12.15, R12.16, R21.5.
     pub(super) fn fence(&mut self, fence: &Fence) -> Verdict {
         let node = &fence.node;
         let Some(row) = self.nodes.get_mut(node) else {

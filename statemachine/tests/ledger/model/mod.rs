@@ -117,7 +117,8 @@ impl Machine for Model {
         Model::default()
     }
 
-    /// R1.1, R15.5
+    /// Applies the deadlines, the pending work, the commands and the placement pass, in this order:
+    /// R1.1, R15.5.
     fn apply(&mut self, entry: &Entry) -> Answer {
         self.index = entry.index;
         self.spent = 0;
@@ -137,7 +138,7 @@ impl Machine for Model {
         (outcomes, std::mem::take(&mut self.changes))
     }
 
-    /// R15.11, R15.9, R15.10
+    /// The rows that the ledger must have in this state: R15.11, R15.9, R15.10.
     fn rows(&self) -> BTreeMap<Key, Row> {
         let mut rows = BTreeMap::new();
         if self.clock != Clock::default() {
@@ -333,7 +334,7 @@ fn is_placed_after(action: &Action) -> bool {
     )
 }
 
-/// R11.18
+/// Whether a placement pass precedes this command: R11.18.
 fn is_placed_before(action: &Action) -> bool {
     let also = matches!(
         action,
@@ -417,7 +418,8 @@ impl Model {
         self.changed_settings.as_ref().unwrap_or(&Settings::DEFAULT)
     }
 
-    /// R1.6, R1.7
+    /// The ledger's time after an entry. It never goes back, and commands advance it by at most an
+    /// hour: R1.6, R1.7.
     fn time_of(&self, entry: &Entry) -> Millis {
         if self.clock == Clock::default() {
             return entry.proposed_at;
@@ -429,7 +431,8 @@ impl Model {
             .max(entry.proposed_at.min(self.time().saturating_add(3_600_000)))
     }
 
-    /// R1.2, R1.5, R1.10, R15.12, R18.4
+    /// Applies one command and its pending work, or changes nothing: R1.2, R1.5, R1.10, R15.12,
+    /// R18.4.
     fn command(&mut self, term: u64, command: &Command) -> Verdict {
         if is_placed_before(&command.action) {
             self.place_for_the_entry();
@@ -544,7 +547,7 @@ impl Model {
         }
     }
 
-    /// R23.11, R26.3, R27.15
+    /// Rejects a command that needs a higher cluster version: R23.11, R26.3, R27.15.
     fn refuse_below_version(&self, action: &Action) -> Result<(), Rejection> {
         let (what, needs) = match action {
             Action::PutWitnesses(_) => ("PutWitnesses", 2),
@@ -564,7 +567,7 @@ impl Model {
             Action::Confirm(_) => ("Confirm", 5),
             Action::PutAllocationOrder(_) => ("PutAllocationOrder", 5),
             Action::Adopt(Adopt::Reopen) => ("Adopt", 5),
-            // R29.21
+            // A `peer_source` other than the default needs cluster version 6: R29.21.
             Action::Extended(Extended::PoolWithOptions { options, .. })
                 if options.peer_source.name() != "pod-ip" =>
             {
@@ -592,7 +595,8 @@ impl Model {
         Ok(())
     }
 
-    /// R1.3, R1.4, R18.2
+    /// Records a change, which takes the next revision and costs 1 of the budget: R1.3, R1.4,
+    /// R18.2.
     fn emit(&mut self, event: Event) -> Stamp {
         self.clock.revision += 1;
         self.spent += 1;
@@ -618,7 +622,7 @@ impl Model {
         stamp
     }
 
-    /// R15.6, R15.7
+    /// Stamps the rows that an event concerns: R15.6, R15.7.
     fn stamp_rows(&mut self, event: &Event, stamp: Stamp) {
         match event {
             Event::Put(object) | Event::Waits { object, .. } | Event::Met { object, .. } => {
@@ -633,7 +637,7 @@ impl Model {
                 self.stamp_address(*address, stamp);
                 self.stamp_holder(holder, stamp);
             }
-            // R29.9
+            // A floating IP's grant keeps its stamp in a transfer, so that its epoch stays: R29.9.
             Event::Transferred { address, from, .. }
                 if from.is_floating() && self.clock.rules >= 6 =>
             {

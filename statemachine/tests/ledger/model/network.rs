@@ -8,7 +8,7 @@ use holdfast_statemachine::{Family, Name, Source};
 
 use super::Model;
 
-/// R24.1
+/// Whether two reservations belong to one StatefulSet: R24.1.
 fn are_siblings(a: &StatefulSetId, b: &StatefulSetId) -> bool {
     a.namespace == b.namespace && a.name.split('@').next() == b.name.split('@').next()
 }
@@ -54,7 +54,7 @@ impl Model {
             })
     }
 
-    /// R24.4, R24.5
+    /// The bindings that serve an Attach, in order: R24.4, R24.5.
     pub(super) fn serving(&self, attach: &Attach) -> Vec<(StatefulSetId, u32)> {
         let mut all = self.all_bound_where(|bound| bound.pod.uid == attach.pod.uid);
         all.retain(|(id, _)| !id.is_floating());
@@ -80,7 +80,8 @@ impl Model {
         all
     }
 
-    /// R24.6
+    /// Whether a batch is accepted after the adoption too, because it has only direct grants of
+    /// Pods: R24.6.
     pub(super) fn is_held_at_any_time(&self, items: &[AdoptItem]) -> bool {
         let of_pod = |item: &AdoptItem| {
             matches!(

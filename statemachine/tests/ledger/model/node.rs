@@ -23,7 +23,7 @@ pub(super) fn unknown(kind: &str, name: &str) -> Rejection {
 }
 
 impl Model {
-    /// R11.2, R11.3, R11.41, R12.17, R21.5
+    /// Creates or updates a Node, with its capacity clamped: R11.2, R11.3, R11.41, R12.17, R21.5.
     pub(super) fn put_node(&mut self, source: &Source, put: &PutNode) -> Verdict {
         let old = self.nodes.get(&put.name).cloned();
         if let Some(row) = old.as_ref().filter(|row| row.source != *source) {
@@ -64,7 +64,8 @@ impl Model {
         Ok(outcome)
     }
 
-    /// R11.40, R21.5, R21.24
+    /// Deletes the Node with this UID. From cluster version 3, its agent stays while it has
+    /// attachments: R11.40, R21.5, R21.24.
     pub(super) fn delete_node(&mut self, source: &Source, delete: &DeleteNode) -> Verdict {
         let Some(row) = self.nodes.get(&delete.name) else {
             return Ok(not_held(None));
@@ -87,7 +88,8 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R13.1 to R13.3, R13.5, R13.6, R11.36
+    /// Changes the given settings, unless one is out of range or an IP would lose its Node: R13.1
+    /// to R13.3, R13.5, R13.6, R11.36.
     pub(super) fn put_settings(&mut self, put: &PutSettings) -> Verdict {
         if put.default_capacity.is_some_and(|n| n > 255) {
             return Err(malformed("default_capacity"));
@@ -155,7 +157,7 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R13.4, R11.35
+    /// Records new settings. A switch to `consistent-hash` removes all pins: R13.4, R11.35.
     pub(super) fn change_settings(&mut self, new: Settings) {
         let to_hash = new.policy == Policy::ConsistentHash && self.settings().policy != new.policy;
         self.changed_settings = Some(new);
@@ -167,7 +169,7 @@ impl Model {
         }
     }
 
-    /// R13.7 to R13.9
+    /// Raises the cluster version, but not above `rules_hold`: R13.7 to R13.9.
     pub(super) fn raise_rules(&mut self, raise: &RaiseRules) -> Verdict {
         let from = self.clock.rules;
         let to = raise.to;
@@ -190,7 +192,7 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R12.6 to R12.9
+    /// Drains a Node. Without `force`, it fails if an IP would find no other Node: R12.6 to R12.9.
     pub(super) fn drain(&mut self, drain: &Drain) -> Verdict {
         let Some(row) = self.nodes.get(&drain.node) else {
             return Err(unknown("Node", &drain.node));
@@ -265,7 +267,7 @@ impl Model {
         }
     }
 
-    /// R12.1, R12.3
+    /// Moves an IP to an eligible Node, and pins it there: R12.1, R12.3.
     pub(super) fn pin(&mut self, pin: &Pin) -> Verdict {
         self.refuse_under_hash("Pin")?;
         let address = self.named_address(&pin.egress, pin.address)?;
@@ -298,7 +300,7 @@ impl Model {
         })
     }
 
-    /// R12.5
+    /// Removes a pin, and moves nothing: R12.5.
     pub(super) fn unpin(&mut self, unpin: &Unpin) -> Verdict {
         let address = self.named_address(&unpin.egress, unpin.address)?;
         if self.placements.contains_key(&address) {
@@ -324,7 +326,7 @@ impl Model {
         });
     }
 
-    /// R11.34
+    /// `consistent-hash` rejects Pin and Rebalance: R11.34.
     fn refuse_under_hash(&self, what: &str) -> Result<(), Rejection> {
         match self.settings().policy {
             Policy::ConsistentHash => Err(Rejection::Policy {
@@ -335,7 +337,8 @@ impl Model {
         }
     }
 
-    /// R12.10, R12.13, R12.14, R12.19
+    /// Makes up to `max_moves` moves, first to separate zones and then to even the load: R12.10,
+    /// R12.13, R12.14, R12.19.
     pub(super) fn rebalance(&mut self, rebalance: &Rebalance) -> Verdict {
         if rebalance.max_moves == 0 || rebalance.max_moves > 256 {
             return Err(malformed("max_moves"));

@@ -17,7 +17,7 @@ use super::search::Wanted;
 use super::usable::{list, parsed_subnet};
 use super::{Model, Verdict};
 
-/// R27.3
+/// Whether `owner` gets back what was set aside for `former`: R27.3.
 pub fn succeeds(former: &Holder, owner: &Holder, identity: Option<&Name>) -> bool {
     match (former, owner) {
         (Holder::Ordinal { id, ordinal, .. }, Holder::Pod { pod, .. }) => {
@@ -49,7 +49,7 @@ impl Model {
         self.clock.rules >= 5 && self.mode() == Mode::Standalone
     }
 
-    /// R28.1
+    /// Whether a pool's order, or else the ledger's, is `reuse-last`: R28.1.
     pub(super) fn reuses_last(&self, pool: &PoolId) -> bool {
         let own = self
             .pool_options
@@ -58,7 +58,7 @@ impl Model {
         self.remembers() && own.or(self.order) == Some(AllocationOrder::ReuseLast)
     }
 
-    /// R28.2
+    /// Sets the ledger's allocation order: R28.2.
     pub(super) fn put_order(&mut self, order: AllocationOrder) -> Outcome {
         if order != self.order.unwrap_or_default() {
             self.order = Some(order);
@@ -67,7 +67,7 @@ impl Model {
         Outcome::default()
     }
 
-    /// R27.16
+    /// Starts a cool-down, and records its reason: R27.16.
     pub(super) fn cool(&mut self, address: IpAddr, row: CoolingRow, reason: SetAsideReason) {
         self.uncool(address);
         if self.remembers() && row.until.is_some() {
@@ -85,7 +85,7 @@ impl Model {
         self.reasons.get(&address) == Some(&SetAsideReason::Record) && !self.is_closed(address)
     }
 
-    /// R28.3
+    /// The holder of an address, if it is an ordinal, an Egress or a Pod with an identity: R28.3.
     pub(super) fn static_owner(&self, address: IpAddr) -> Option<Holder> {
         match self.grants.get(&address)?.holder.clone() {
             Holder::Pod { pod, source } => {
@@ -100,7 +100,7 @@ impl Model {
         }
     }
 
-    /// R28.4
+    /// Remembers an address for its owner, instead of any earlier one: R28.4.
     pub(super) fn remember(&mut self, address: IpAddr, owner: Holder, was_confirmed: bool) {
         if self.remembers() {
             self.remembered.insert(
@@ -131,7 +131,8 @@ impl Model {
         .collect()
     }
 
-    /// R28.9, R28.10
+    /// The search goes backwards for a Pod without an identity, and for a displaced owner: R28.9,
+    /// R28.10.
     pub(super) fn goes_down(
         &self,
         owner: &Holder,
@@ -327,7 +328,7 @@ impl Model {
             })
     }
 
-    /// R25.18
+    /// Confirms each address that a static owner holds with the given revision: R25.18.
     pub(super) fn confirm(&mut self, addresses: &[(IpAddr, Revision)]) -> Verdict {
         if addresses.len() > 256 {
             return Err(malformed("addresses"));
@@ -342,7 +343,7 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R25.19
+    /// Whether an address is confirmed as soon as it is allocated to this owner: R25.19.
     pub(super) fn has_used(
         &self,
         address: IpAddr,

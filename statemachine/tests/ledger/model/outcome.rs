@@ -29,7 +29,7 @@ pub fn kind_of(pool: &PoolId) -> Name {
     }
 }
 
-/// R1.11, R1.12, R15.19
+/// The rejection of a command for another source's object: R1.11, R1.12, R15.19.
 pub fn other_source(object: &ObjectId, source_of: &Source) -> Rejection {
     let (kind, name): (Name, Name) = match object {
         ObjectId::Pool(id) => (kind_of(id), id.name.clone()),
@@ -45,7 +45,8 @@ pub fn other_source(object: &ObjectId, source_of: &Source) -> Rejection {
     }
 }
 
-/// R1.16, R15.17
+/// The outcome of a no-op, with the UID and the revision of what is recorded under the name: R1.16,
+/// R15.17.
 pub fn not_held(stands: Option<(Name, Revision)>) -> Outcome {
     let (held_by_uid, revision) = stands.unzip();
     Outcome {
@@ -57,7 +58,7 @@ pub fn not_held(stands: Option<(Name, Revision)>) -> Outcome {
     }
 }
 
-/// R15.4
+/// The cause of a command's changes, with its name, its object and its source: R15.4.
 pub fn cause(command: &Command) -> Cause {
     let none: Name = "".into();
     let (name, object): (&str, Name) = match &command.action {
@@ -225,7 +226,7 @@ impl Model {
         }
     }
 
-    /// R7.6, R15.15
+    /// Lists the addresses that the owner of a Grant holds or uses: R7.6, R15.15.
     fn complete_grant(&self, owner: &Owner, outcome: &mut Outcome) {
         if let Owner::Pod(pod) = owner
             && let Some(first) = self.bound_where(|b| b.pod.uid == pod.uid)
@@ -267,7 +268,8 @@ impl Model {
         outcome.notes.extend(self.notes_for(&holder));
     }
 
-    /// R15.14
+    /// Lists what a command allocated to its object, IPv4 first, with consecutive addresses merged:
+    /// R15.14.
     fn list_granted(&self, before: &Model, object: &Holder, outcome: &mut Outcome) {
         let mut runs: Vec<Granted> = Vec::new();
         let mut changes: Vec<_> = self.changes[before.changes.len()..].iter().collect();

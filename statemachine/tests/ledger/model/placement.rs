@@ -53,7 +53,7 @@ impl Model {
             .collect()
     }
 
-    /// R11.2
+    /// A Node's own capacity, or else the default: R11.2.
     fn capacity(&self, node: &Name) -> u32 {
         self.nodes[node]
             .capacity
@@ -204,7 +204,7 @@ impl Model {
         open
     }
 
-    /// R11.13, R11.16
+    /// The first eligible Node on the ring or, under `spread`, the least loaded: R11.13, R11.16.
     fn choose(
         &self,
         at: &BTreeMap<IpAddr, Name>,
@@ -483,7 +483,8 @@ impl Model {
         self.recompute_as(Some(&latest), self.most());
     }
 
-    /// R11.29, R11.31 to R11.33, R11.38
+    /// Under `consistent-hash`, places all IPs from scratch, and moves at most `most` of them:
+    /// R11.29, R11.31 to R11.33, R11.38.
     fn recompute_as(&mut self, latest: Option<&Cause>, most: usize) {
         if self.settings().policy != Policy::ConsistentHash {
             return;

@@ -70,7 +70,8 @@ impl Model {
         self.reservations[id].spec.clone()
     }
 
-    /// R5.10
+    /// Whether an address is valid for an ordinal, by the listed pools and the fixed addresses:
+    /// R5.10.
     pub(super) fn is_right(
         &self,
         id: &StatefulSetId,
@@ -99,7 +100,8 @@ impl Model {
                 let current = self.current(id, ordinal, family);
                 let mut former = self.former(id, ordinal, family);
 
-                // R29.19
+                // A valid address that is pinned is restored even if the current one is valid too:
+                // R29.19.
                 let pinned = self.pod_uses(id, ordinal, family).filter(|address| {
                     id.is_floating()
                         && self.clock.rules >= 6
@@ -266,7 +268,8 @@ impl Model {
         grants
     }
 
-    /// R4.20, R5.24, R5.25
+    /// Allocates the planned addresses. Each replaced address becomes a previous one first: R4.20,
+    /// R5.24, R5.25.
     fn grant_plan(&mut self, id: &StatefulSetId, plan: Vec<(u32, (PoolId, IpAddr))>) {
         let addresses: Vec<IpAddr> = plan.iter().map(|(_, (_, address))| *address).collect();
         self.judge(&addresses, &holder(id, 0, false));
@@ -278,7 +281,7 @@ impl Model {
         }
     }
 
-    /// R5.14
+    /// Whether an ordinal's current address of a family is missing or invalid: R5.14.
     fn needs(&self, id: &StatefulSetId, spec: &ReserveSpec, ordinal: u32, family: Family) -> bool {
         !self
             .current(id, ordinal, family)
@@ -312,7 +315,8 @@ impl Model {
         back
     }
 
-    /// R5.22, R5.23, R5.26, R20.7, R20.8
+    /// Finds the addresses that a family needs, or the reasons to wait: R5.22, R5.23, R5.26, R20.7,
+    /// R20.8.
     fn find(
         &self,
         id: &StatefulSetId,
@@ -393,7 +397,7 @@ impl Model {
         })
     }
 
-    /// R5.20
+    /// Each ordinal gets its fixed address, if that is free and usable in a listed pool: R5.20.
     fn find_fixed(
         &self,
         id: &StatefulSetId,
@@ -421,7 +425,8 @@ impl Model {
         Ok(found)
     }
 
-    /// R5.21
+    /// Extends a block at its end, if the ordinals and the free addresses follow it without a gap:
+    /// R5.21.
     fn find_behind(
         &self,
         right: &[(u32, IpAddr)],
@@ -443,7 +448,7 @@ impl Model {
         Some(found)
     }
 
-    /// R6.1, R6.2
+    /// Releases the previous addresses that no Pod needs, once the rollout is complete: R6.1, R6.2.
     pub(super) fn free_former(&mut self, id: &StatefulSetId) {
         let spec = self.spec(id);
         if spec.is_some_and(|spec| !spec.rolled_out && !spec.pools.is_empty()) {
@@ -513,7 +518,7 @@ impl Model {
         }
     }
 
-    /// R6.27
+    /// Whether a rolled-out spec fixes another address for an ordinal than its current one: R6.27.
     fn would_change(&self, id: &StatefulSetId, ordinal: u32) -> bool {
         let Some(spec) = self
             .spec(id)
@@ -545,7 +550,7 @@ impl Model {
         }
     }
 
-    /// R6.10
+    /// Releases all addresses of an ordinal, and deletes its row: R6.10.
     pub(super) fn free_ordinal(&mut self, id: &StatefulSetId, ordinal: u32) {
         for address in self.addresses_of(id, ordinal) {
             self.free(address);
@@ -555,7 +560,8 @@ impl Model {
         }
     }
 
-    /// R5.28, R5.29, R8.9
+    /// Records why a reservation waits, or that its wait has ended. It keeps the revision of its
+    /// first wait: R5.28, R5.29, R8.9.
     pub(super) fn record_waiting(&mut self, id: &StatefulSetId, waiting: Vec<Waiting>) {
         let next = self.clock.revision + 1;
         let row = self.reservations.get_mut(id).expect("it is there");
@@ -576,7 +582,8 @@ impl Model {
         }
     }
 
-    /// R6.14, R18.25
+    /// Deletes a reservation that has neither a spec nor ordinals, with its pending work: R6.14,
+    /// R18.25.
     pub(super) fn end_if_empty(&mut self, id: &StatefulSetId) {
         let empty = self
             .reservations

@@ -36,7 +36,7 @@ fn gateway(put: &PutPool) -> Option<IpAddr> {
         .and_then(|subnet| subnet.gateway.parse().ok())
 }
 
-/// R2.17
+/// An IPPool's gateway and prefix length cannot change: R2.17.
 fn immutable(old: &PutPool, new: &PutPool) -> Option<Rejection> {
     let held = old.subnet.as_ref()?;
     let asked = new.subnet.as_ref()?;
@@ -83,7 +83,8 @@ pub(super) fn contains(ranges: &[Range], address: IpAddr) -> bool {
 }
 
 impl Model {
-    /// R3.1, R3.2
+    /// Records a pool's spec at once. Its ranges take effect unless something blocks them: R3.1,
+    /// R3.2.
     pub(super) fn put_pool(&mut self, source: &Source, put: &PutPool) -> Verdict {
         let ranges = usable(self.mode(), put)?;
         let id = &put.pool;
@@ -113,14 +114,14 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R15.18
+    /// The note on how many addresses a retired pool of this name still has: R15.18.
     pub(super) fn note_retired(&self, id: &PoolId) -> Option<Note> {
         self.retired.contains_key(id).then(|| Note::Retired {
             held: self.retired_grants(id) as u64,
         })
     }
 
-    /// R15.9
+    /// Creates a pool's row, and its `PoolUse` with it: R15.9.
     fn declare_pool(&mut self, source: &Source, put: &PutPool, ranges: Vec<Range>) {
         let row = PoolRow {
             source: source.clone(),
@@ -277,7 +278,7 @@ impl Model {
             .or_else(|| self.still_held(id, ranges))
     }
 
-    /// R3.4, R3.5, R3.28
+    /// The first overlap of these ranges with another pool, retired pools last: R3.4, R3.5, R3.28.
     fn overlap(&self, id: &PoolId, ranges: &[Range]) -> Option<Waiting> {
         for own in ranges {
             let pools = self.pools.iter().map(|(other, row)| (other, &row.ranges));
@@ -294,7 +295,8 @@ impl Model {
         None
     }
 
-    /// R3.6, R3.7
+    /// The held addresses that these ranges would leave out. Chosen egress IPs do not count: R3.6,
+    /// R3.7.
     fn still_held(&self, id: &PoolId, ranges: &[Range]) -> Option<Waiting> {
         let held: Vec<IpAddr> = self
             .grants
@@ -355,7 +357,8 @@ impl Model {
         });
     }
 
-    /// R3.32 to R3.36
+    /// Replaces a pool with one of a new UID. Addresses inside the new ranges keep their holders:
+    /// R3.32 to R3.36.
     fn replace_pool(&mut self, source: &Source, put: &PutPool, ranges: &[Range]) {
         let id = &put.pool;
         let PoolRow {
@@ -374,7 +377,7 @@ impl Model {
         self.begin_pool_work(id);
     }
 
-    /// R3.25, R3.26, R3.31
+    /// Deletes a pool, and retires it if it still has held addresses: R3.25, R3.26, R3.31.
     pub(super) fn delete_pool(&mut self, source: &Source, delete: &DeletePool) -> Verdict {
         let Some(row) = self.pools.get(&delete.pool) else {
             return Ok(not_held(None));
@@ -433,7 +436,7 @@ impl Model {
             .collect()
     }
 
-    /// R18.27, R18.28
+    /// Starts a pool reconcile at the first object that refers to the pool: R18.27, R18.28.
     fn begin_pool_work(&mut self, id: &PoolId) {
         let since = self
             .pool_works
@@ -461,7 +464,8 @@ impl Model {
         }
     }
 
-    /// R10.15 to R10.17
+    /// Serves an Egress's items of a pool again, if their IP has left its ranges or the pool is
+    /// gone: R10.15 to R10.17.
     fn look_at_items(&mut self, name: &Name, id: &PoolId) {
         let items = self.egresses[name].items.clone();
         for (i, item) in items
@@ -482,7 +486,8 @@ impl Model {
         }
     }
 
-    /// R14.9, R14.13 to R14.19
+    /// Records what another allocator holds, and releases what is gone from its list, within the
+    /// budget: R14.9, R14.13 to R14.19.
     pub(super) fn observe(&mut self, observe: &Observe) -> Verdict {
         let id = ip_pool(&observe.pool);
         if !self.pools.contains_key(&id) && !self.retired.contains_key(&id) {
@@ -550,7 +555,8 @@ impl Model {
         })
     }
 
-    /// R14.10 to R14.12, R14.20, R14.22
+    /// Gives a reported address to its owner, unless its holder keeps it: R14.10 to R14.12, R14.20,
+    /// R14.22.
     fn observe_one(
         &mut self,
         pool: &PoolId,

@@ -44,7 +44,8 @@ pub fn rule(mode: Mode, row: &ReservationRow) -> Retention {
 }
 
 impl Model {
-    /// R5.5 to R5.8, R5.31, R1.15, R6.15 to R6.18, R18.24, R17.8
+    /// Validates and records a reservation's spec, and starts its reconcile: R5.5 to R5.8, R5.31,
+    /// R1.15, R6.15 to R6.18, R18.24, R17.8.
     pub(super) fn reserve(&mut self, source: &Source, reserve: &Reserve) -> Verdict {
         let spec = &reserve.spec;
         if u64::from(spec.start) + u64::from(spec.replicas) > 1 << 31 {
@@ -153,7 +154,7 @@ impl Model {
         self.emit(Event::Put(ObjectId::Reservation(reserve.id.clone())));
     }
 
-    /// R6.13, R16.35
+    /// Removes a reservation's spec, and starts a release-only reconcile: R6.13, R16.35.
     pub(super) fn release_reservation(
         &mut self,
         source: &Source,
@@ -237,7 +238,7 @@ impl Model {
         )
     }
 
-    /// R5.1
+    /// An ordinal's current address of a family: R5.1.
     pub(super) fn current(
         &self,
         id: &StatefulSetId,
@@ -272,7 +273,7 @@ impl Model {
             .is_some_and(|row| row.pod.is_some())
     }
 
-    /// R5.3
+    /// Whether a spec desires an ordinal. One without pools desires none: R5.3.
     pub(super) fn is_wanted(spec: Option<&ReserveSpec>, ordinal: u32) -> bool {
         spec.is_some_and(|spec| {
             !spec.pools.is_empty() && ordinal >= spec.start && ordinal - spec.start < spec.replicas
@@ -300,7 +301,7 @@ impl Model {
         let own = |address: &IpAddr| bound.pools.contains(&self.grants[address].pool.name);
         let current = self.current(id, ordinal, family);
         let former = self.former(id, ordinal, family);
-        // R25.9
+        // An address that the Pod has reported overrides the rules below: R25.9.
         let reported = self
             .running
             .get(&(id.clone(), ordinal))
@@ -310,7 +311,7 @@ impl Model {
         if let Some(address) = current.iter().chain(&former).find(is_reported) {
             return Some(*address);
         }
-        // R29.10
+        // A Pod uses only the floating IP that is pinned to it: R29.10.
         if id.is_floating() && self.clock.rules >= 6 {
             return None;
         }
@@ -415,7 +416,7 @@ impl Model {
         self.work_on_ordinal(id, ordinal);
     }
 
-    /// R7.9
+    /// Unbinds an ordinal's Pod: R7.9.
     pub(super) fn unbind(&mut self, id: &StatefulSetId, ordinal: u32) {
         let row = self
             .ordinals

@@ -15,7 +15,7 @@ use super::outcome::{malformed, not_held};
 use super::search::is_leaving;
 use super::{Model, Verdict};
 
-/// R27.10
+/// An identity has a name of 1 to 512 bytes, and a retention above 0: R27.10.
 fn check_identity(identity: &PodIdentity) -> Result<(), Rejection> {
     if identity.retention > 0 && (1..=512).contains(&identity.name.len()) {
         Ok(())
@@ -227,7 +227,7 @@ impl Model {
         true
     }
 
-    /// R27.6, R27.7
+    /// Sets each address aside for its owner, unless another owner has it: R27.6, R27.7.
     pub(super) fn set_aside(&mut self, items: &[SetAside], reason: SetAsideReason) -> Verdict {
         if items.len() > 256 || items.iter().any(|item| item.duration == 0) {
             return Err(malformed("addresses"));
@@ -310,7 +310,7 @@ impl Model {
         });
     }
 
-    /// R4.6, R27.8
+    /// Ends a cool-down. An address that a Pod may still use is kept: R4.6, R27.8.
     pub(super) fn end_cooling(&mut self, address: IpAddr) {
         let row = self.cooling[&address].clone();
         if row.strict
@@ -340,7 +340,7 @@ impl Model {
         self.emit(Event::Cooled { address });
     }
 
-    /// R27.9
+    /// Ends the cool-downs of these addresses, except kept ones: R27.9.
     pub(super) fn release_set_aside(&mut self, addresses: &[IpAddr]) -> Verdict {
         if addresses.len() > 256 {
             return Err(malformed("addresses"));
@@ -376,7 +376,7 @@ impl Model {
         self.identities != before
     }
 
-    /// R27.11
+    /// Sets or clears the identity of a Pod's direct grants: R27.11.
     pub(super) fn retain_pod(&mut self, RetainPod { pod, identity, .. }: &RetainPod) -> Verdict {
         identity.iter().try_for_each(check_identity)?;
         if self.set_identity(pod, identity.as_ref()) {
@@ -388,7 +388,8 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R27.12
+    /// Attaches a Pod under its identity, unless another Pod holds an address with that identity:
+    /// R27.12.
     pub(super) fn attach_retained(&mut self, source: &Source, command: &AttachRetained) -> Verdict {
         let AttachRetained {
             attach, identity, ..
@@ -414,7 +415,7 @@ impl Model {
         })
     }
 
-    /// R27.13
+    /// How an address with an identity is set aside after its release: R27.13.
     pub(super) fn plan_retention(&self, address: IpAddr) -> Option<SetAside> {
         let PodIdentity {
             name, retention, ..

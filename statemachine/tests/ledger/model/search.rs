@@ -53,12 +53,13 @@ impl Model {
             .count()
     }
 
-    /// R4.1, R4.7
+    /// Allocates an address that has no holder, and ends its cool-down: R4.1, R4.7.
     pub(super) fn take(&mut self, address: IpAddr, pool: &PoolId, holder: &Holder) {
         self.take_as(address, pool, holder, None);
     }
 
-    /// R25.19, R28.5
+    /// Allocates an address. An owner that returns to it may confirm it, and ends its memory:
+    /// R25.19, R28.5.
     pub(super) fn take_as(
         &mut self,
         address: IpAddr,
@@ -104,7 +105,8 @@ impl Model {
         });
     }
 
-    /// R4.2, R4.3, R4.5, R3.30, R4.21, R10.19, R19.9, R27.14
+    /// Releases an address, which then cools, is kept, or is free: R4.2, R4.3, R4.5, R3.30, R4.21,
+    /// R10.19, R19.9, R27.14.
     pub(super) fn free(&mut self, address: IpAddr) {
         let retention = self.plan_retention(address);
         self.free_at_once(address);
@@ -185,7 +187,7 @@ impl Model {
         }
     }
 
-    /// R4.8, R19.11
+    /// Ends the cool-downs of addresses that no pool has. Kept addresses stay kept: R4.8, R19.11.
     pub(super) fn drop_stray_cooling(&mut self) {
         if self.returns_addresses() {
             return;
@@ -258,7 +260,8 @@ impl Model {
         all
     }
 
-    /// R4.10, R18.19
+    /// The addresses that directly follow a reservation's block, as many as it may need: R4.10,
+    /// R18.19.
     fn headroom(&self, id: &StatefulSetId, family: Family) -> Vec<IpAddr> {
         let Some(row) = self.reservations.get(id) else {
             return Vec::new();
@@ -327,7 +330,8 @@ impl Model {
 
     /// Whether a block may grow to an address: R5.21.
     pub(super) fn open_to(&self, address: IpAddr, owner: &Holder) -> bool {
-        // R27.20
+        // A block grows into another owner's recorded address only if its spec requests headroom or
+        // requires contiguity: R27.20.
         let Holder::Ordinal { id, .. } = owner else {
             unreachable!("only a reservation grows")
         };
@@ -343,7 +347,8 @@ impl Model {
             && !self.others_headroom(owner).contains_key(&address)
     }
 
-    /// R4.12 to R4.15, R4.23, R4.25, R3.24, R18.20, R21.22
+    /// Finds addresses in up to four passes, of which each admits more: R4.12 to R4.15, R4.23,
+    /// R4.25, R3.24, R18.20, R21.22.
     pub(super) fn search(
         &self,
         wanted: &Wanted<'_>,

@@ -9,14 +9,15 @@ use holdfast_statemachine::{Event, Name, Outcome};
 use super::outcome::malformed;
 use super::{Model, Verdict};
 
-/// R22.6
+/// Whether a session's boot or IPs exceed the limits: R22.6.
 fn is_too_large(session: &Session) -> bool {
     session.boot.len() > 512
         || matches!(&session.state, SessionState::Restarting { holds } if holds.len() > 1_024)
 }
 
 impl Model {
-    /// R22.1, R22.4 to R22.6, R11.23
+    /// Sets the liveness, and then the listed sessions in Node name order: R22.1, R22.4 to R22.6,
+    /// R11.23.
     pub(super) fn put_sessions(&mut self, put: &PutSessions) -> Verdict {
         let nodes: BTreeSet<Name> = put.sessions.iter().map(|(node, _)| node.clone()).collect();
         if put.sessions.len() > 32
@@ -53,7 +54,7 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    /// R22.3
+    /// Records what makes a Node live: R22.3.
     pub(super) fn set_liveness(&mut self, liveness: Liveness) {
         if self.liveness.unwrap_or_default() != liveness {
             self.liveness = Some(liveness);
@@ -61,7 +62,7 @@ impl Model {
         }
     }
 
-    /// R22.8, R22.9, R22.12
+    /// A Node's state, from the liveness, its session and its readiness: R22.8, R22.9, R22.12.
     pub(super) fn life(&self, node: &Name) -> Life {
         let away = if self.settings().policy == Policy::ConsistentHash {
             Life::Live

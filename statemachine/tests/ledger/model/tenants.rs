@@ -9,7 +9,7 @@ use holdfast_statemachine::{Barred, Name, Outcome, PoolId, Rejection, Waiting};
 use super::outcome::not_held;
 use super::{Model, Verdict};
 
-/// R20.5
+/// Only reservations and Pods belong to a Namespace: R20.5.
 fn is_of(holder: &Holder, namespace: &Name) -> bool {
     match holder {
         Holder::Ordinal { id, .. } => id.namespace == *namespace,
@@ -60,7 +60,7 @@ impl Model {
         })
     }
 
-    /// R6.22 to R6.26
+    /// Releases the spare ordinals, whatever their retention policy: R6.22 to R6.26.
     pub(super) fn release_retained(&mut self, release: &ReleaseRetained) -> Verdict {
         let id = &release.id;
         let is_meant = |ordinal: &u32| release.ordinal.is_none_or(|meant| meant == *ordinal);

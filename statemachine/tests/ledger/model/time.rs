@@ -15,7 +15,8 @@ pub(super) fn doubt_key() -> StatefulSetId {
 }
 
 impl Model {
-    /// R1.17, R1.18, R1.19
+    /// Applies a time note, which advances the time, and begins or ends the doubt: R1.17, R1.18,
+    /// R1.19.
     pub(super) fn note_time(&mut self, entry: &Entry) {
         let [
             Command {
@@ -45,7 +46,7 @@ impl Model {
         }
     }
 
-    /// R1.20
+    /// Postpones each period that began after `after` by the jump of the time: R1.20.
     fn postpone(&mut self, after: Millis, jump: Millis) {
         let mut times = Vec::new();
         for row in self.cooling.values_mut() {

@@ -23,7 +23,7 @@ struct Written {
     prefix: Option<u8>,
 }
 
-/// R2.12
+/// The range of a CIDR, whose host bits are ignored: R2.12.
 fn network(address: IpAddr, prefix: u8) -> Range {
     let family = Family::of(address);
     let host_bits = u32::from(family.bits() - prefix);
@@ -55,7 +55,7 @@ fn parse_cidr(text: &str) -> Option<Written> {
     })
 }
 
-/// R2.13
+/// Checks a subnet's gateway, prefix length and VLAN, and returns its range: R2.13.
 pub fn parsed_subnet(subnet: &Subnet) -> Result<Range, Rejection> {
     let gateway: IpAddr = subnet
         .gateway
@@ -116,7 +116,8 @@ pub fn usable(mode: Mode, put: &PutPool) -> Result<Vec<Range>, Rejection> {
     Ok(ranges)
 }
 
-/// R2.13, R2.14
+/// Parses and validates the ranges. Each check runs on all of them before the next starts: R2.13,
+/// R2.14.
 fn written(put: &PutPool, subnet: Option<Range>) -> Result<Vec<Written>, Rejection> {
     if put.ranges.is_empty() {
         return Err(malformed("spec.ipRanges"));

@@ -6,7 +6,7 @@ use holdfast_statemachine::{Event, Outcome};
 use super::outcome::malformed;
 use super::{Model, Verdict};
 
-/// R23.3
+/// Whether a member's name and IDs are within the limits: R23.3.
 fn is_in_bounds(member: &Witness) -> bool {
     (1..=253).contains(&member.node.len())
         && [&member.node_uid, &member.machine, &member.boot]
@@ -15,7 +15,7 @@ fn is_in_bounds(member: &Witness) -> bool {
 }
 
 impl Model {
-    /// R23.1 to R23.3
+    /// Replaces the witness row, and emits the members of the current set: R23.1 to R23.3.
     pub(super) fn put_witnesses(&mut self, put: &Witnesses) -> Verdict {
         if put.sets.len() > 16
             || put
