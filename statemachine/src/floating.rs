@@ -5,13 +5,10 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Labels, PodOwner};
-use crate::row::Stamp;
+pub use crate::object::FLOATING_LABEL as LABEL;
 use crate::set_aside::PodIdentity;
+use crate::stamp::Stamp;
 use crate::{Name, PoolId, Revision};
-
-/// The network of a floating reservation, and the interface of a Pod's own floating IP. No
-/// Kubernetes object has an underscore in its name.
-pub const LABEL: &str = "floating_ip";
 
 /// The most floating IPs on one Node, beside its egress IPs.
 pub const PER_NODE_MAX: usize = 255;

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::Name;
-use crate::object::{Source, StatefulSetId};
+use crate::object::{FLOATING_LABEL, Source, StatefulSetId};
 use crate::owner_kind::ReservationOwner;
 
 /// A Pod. The sandbox and the interface are known only for requests from the CNI plugin.
@@ -68,7 +68,7 @@ impl Holder {
     pub fn is_floating(&self) -> bool {
         match self {
             Holder::Ordinal { id, .. } => id.is_floating(),
-            Holder::Pod { pod, .. } => pod.interface.as_deref() == Some(crate::floating::LABEL),
+            Holder::Pod { pod, .. } => pod.interface.as_deref() == Some(FLOATING_LABEL),
             Holder::Named { .. } | Holder::Egress { .. } | Holder::Observed { .. } => false,
         }
     }

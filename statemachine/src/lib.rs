@@ -13,7 +13,7 @@
 //! Each module depends only on those before it in this order: `address`; `owner_kind`, `object`,
 //! `holder`, `mode`, `settings`, `stamp`, `address_user`; `tenant_denial`, `withheld`, `waiting`,
 //! `codec`, `conflict`, `pool_options`;
-//! `command`, `selector_text`, `adopt`, `attachment`, `set_aside`, `session`,
+//! `command`, `selector_text`, `adopt`, `attachment`, `set_aside`, `floating`, `session`,
 //! `witness`, `remembered`, `entry`; `outcome`, `change`; `row`, `layouts`, `packed`, `kinds`; then
 //! `free_space` and `scheduler`, `ledger`, `dry_run`, and `store`.
 

@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 use crate::Name;
 use crate::owner_kind::{CLAIM_PREFIX, ReservationOwner};
 
+/// The network of a floating reservation, and the interface of a Pod's own floating IP. No
+/// Kubernetes object has an underscore in its name.
+pub const FLOATING_LABEL: &str = "floating_ip";
+
 /// The two kinds of pool. Pools of both kinds may have one name, but no two pools have one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum PoolKind {
@@ -54,7 +58,7 @@ pub struct StatefulSetId {
 impl StatefulSetId {
     /// Whether this reservation is of floating IPs: R29.1.
     pub fn is_floating(&self) -> bool {
-        self.network() == Some(crate::floating::LABEL)
+        self.network() == Some(FLOATING_LABEL)
     }
 
     /// The kind of the pools that this reservation draws from.
