@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::arguments::merge_flag;
 use super::output::{self, Format, print_lines};
-use super::preflight_target::{Target, TargetParser};
+use super::preflight_target::{Target, TargetParser, parse_namespace};
 use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
@@ -109,21 +109,6 @@ fn parse_cluster_id(text: &str) -> Result<String, &'static str> {
         .filter(is_id)
         .map(str::to_ascii_lowercase)
         .ok_or("use the 16 hex digits that the status subcommand prints; --context selects a Kubernetes cluster")
-}
-
-pub fn parse_namespace(text: &str) -> Result<String, &'static str> {
-    let has_only_allowed = text
-        .bytes()
-        .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
-    if has_only_allowed
-        && (1..=63).contains(&text.len())
-        && !text.starts_with('-')
-        && !text.ends_with('-')
-    {
-        Ok(text.to_owned())
-    } else {
-        Err("use at most 63 lowercase letters, digits and hyphens, with no hyphen at either end")
-    }
 }
 
 fn parse_replica_count(text: &str) -> Result<usize, &'static str> {

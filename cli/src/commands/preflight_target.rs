@@ -7,7 +7,6 @@ use clap::{Arg, Command, ValueEnum};
 use holdfast_server::config::Mode;
 
 use super::names::Namespaced;
-use super::preflight::parse_namespace;
 
 /// What the value names.
 #[derive(Clone, Debug)]
@@ -54,4 +53,19 @@ fn parse_target(text: &str) -> Result<Target, &'static str> {
 
     let stateful_set: Namespaced = text.parse()?;
     parse_namespace(&stateful_set.namespace).map(Target::Namespace)
+}
+
+pub fn parse_namespace(text: &str) -> Result<String, &'static str> {
+    let has_only_allowed = text
+        .bytes()
+        .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
+    if has_only_allowed
+        && (1..=63).contains(&text.len())
+        && !text.starts_with('-')
+        && !text.ends_with('-')
+    {
+        Ok(text.to_owned())
+    } else {
+        Err("use at most 63 lowercase letters, digits and hyphens, with no hyphen at either end")
+    }
 }
