@@ -11,9 +11,8 @@ use holdfast_statemachine::floating::{Float, LABEL};
 use holdfast_statemachine::{Family, Name, address, pool_spec};
 
 use super::annotations::{self, FIRST_FLOATING_IPS, FLOATING_POOLS, Fault};
-use super::identity::check_identity;
+use super::identity::{check_identity, find_ordinal, find_ordinal_of_orphan, is_gone};
 use super::networks::ObjectLookup;
-use super::pod::{find_ordinal, find_ordinal_of_orphan, is_gone};
 use super::uid::uid;
 use super::validation::Diagnostics;
 use super::{namespace, pool};

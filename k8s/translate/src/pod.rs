@@ -8,25 +8,20 @@ use holdfast_k8s_objects::launcher::Launcher;
 use holdfast_k8s_objects::network::Selection;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_k8s_objects::{Kind, Namespace, Object, ObjectMeta, POD_NAME_LABEL, Pod};
+use holdfast_k8s_objects::{Kind, Namespace, Object, Pod};
 use holdfast_statemachine::command::{
     Grant, Labels, Owner, OwnerRef, PodOwner, ReleaseGrant, StatefulSetId,
 };
 use holdfast_statemachine::{Action, Family, Millis, Name, PoolKind, address};
 
-use super::identity::check_identity;
+use super::identity::{check_identity, find_ordinal_of_orphan, owning_stateful_set, parse_ordinal};
+pub use super::identity::{find_ordinal, is_gone, split_pod_name};
 use super::ipam_claim::{ClaimReference, list_pod_claims};
 use super::networks::{Layout, ObjectLookup, ReservedNetwork};
 use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;
 use super::{annotations, floating, namespace, stateful_set};
-
-/// Whether a Pod no longer uses its addresses: its phase is `Succeeded` or `Failed`. A Pod that is
-/// being deleted uses them until the API no longer shows it.
-pub fn is_gone(pod: &Pod) -> bool {
-    matches!(pod.status.phase.as_deref(), Some("Succeeded" | "Failed"))
-}
 
 /// A force-deleted Pod whose containers may still run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -452,72 +447,4 @@ pub(super) fn warn_of_ignored_addresses(object: &Object) -> Option<Warning> {
             text,
         }
     })
-}
-
-/// The StatefulSet and the ordinal of a Pod, if it has them.
-pub fn find_ordinal(metadata: &ObjectMeta) -> Option<(Name, u32)> {
-    let set = owning_stateful_set(metadata)?;
-    parse_ordinal(&metadata.name, &set).map(|ordinal| (set, ordinal))
-}
-
-/// The StatefulSet that is about to adopt a Pod, and its ordinal. A restore drops a Pod's owner,
-/// but keeps its labels.
-pub(super) fn find_ordinal_of_orphan(
-    pod: &ObjectMeta,
-    lookup: &dyn ObjectLookup,
-) -> Option<(Name, u32)> {
-    let is_orphan = pod.controller().is_none() && pod.labels.get(POD_NAME_LABEL) == Some(&pod.name);
-    let (name, ordinal) = split_pod_name(&pod.name).filter(|_| is_orphan)?;
-
-    let key = Key {
-        kind: Kind::StatefulSet,
-        namespace: pod.namespace(),
-        name: name.into(),
-    };
-    let Object::StatefulSet(set) = lookup.object(&key)? else {
-        return None;
-    };
-    let is_wanted = ordinal.checked_sub(set.spec.ordinals.start)? < set.spec.replicas.unwrap_or(1);
-    is_wanted.then_some((key.name, ordinal))
-}
-
-/// The StatefulSet and the ordinal in a Pod's name, if a StatefulSet's controller would write the
-/// name like this.
-pub fn split_pod_name(pod: &str) -> Option<(&str, u32)> {
-    let (set, _) = pod.rsplit_once('-').filter(|(set, _)| !set.is_empty())?;
-    Some((set, parse_ordinal(pod, set)?))
-}
-
-fn owning_stateful_set(metadata: &ObjectMeta) -> Option<Name> {
-    let owner = metadata.controller()?;
-    let is_set = &*owner.kind == Kind::StatefulSet.name() && owner.api_version.starts_with("apps/");
-    is_set.then(|| owner.name.clone())
-}
-
-/// The number in `<set>-<number>`, as the StatefulSet controller writes it: no sign, no leading
-/// zero.
-fn parse_ordinal(name: &str, set: &str) -> Option<u32> {
-    let digits = name.strip_prefix(set)?.strip_prefix('-')?;
-    digits
-        .parse()
-        .ok()
-        .filter(|ordinal: &u32| ordinal.to_string() == digits)
-}
-
-#[test]
-fn only_a_name_that_the_controller_gives_has_an_ordinal() {
-    assert_eq!(split_pod_name("web-0"), Some(("web", 0)));
-    assert_eq!(split_pod_name("web-1-17"), Some(("web-1", 17)));
-    for other in [
-        "web-",
-        "web-01",
-        "web-+1",
-        "web-a",
-        "web",
-        "web1",
-        "-1",
-        "web-4294967296",
-    ] {
-        assert_eq!(split_pod_name(other), None, "{other}");
-    }
 }
