@@ -5,7 +5,8 @@
 //!   decides which IPs a claim requests, and `retained_pods` whether a Pod's IPs outlive it.
 //!   `floating` requests a Pod's floating IPs, and `floating_rivals` takes them away early.
 //! - Before any allocation: `recorded` sets aside the IPs that returning objects record, and
-//!   `named_addresses` and `service_addresses` withhold those that other objects name.
+//!   `named_addresses` and `service_withholding` withhold those that other objects name, and
+//!   `service_addresses` reads those of a Service.
 //!   `stale_records` frees recorded IPs again, and `pool_access` says who may mark a pool's IPs.
 //! - After allocation: `confirmed` records the IPs that Pods have run with.
 //! - Lost Pods: `lost_pods` records deleted Pods whose containers may still be running.
@@ -41,6 +42,7 @@ mod reconciler;
 mod recorded;
 mod retained_pods;
 mod service_addresses;
+mod service_withholding;
 mod span;
 mod stale_records;
 
