@@ -27,6 +27,13 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Carried = BTreeMap<IpAddr, v1::CarriedAddress>;
 
+fn parse_carried(reported: Vec<v1::CarriedAddress>) -> Carried {
+    reported
+        .into_iter()
+        .filter_map(|hosted| Some((hosted.address.parse().ok()?, hosted)))
+        .collect()
+}
+
 /// Whether an assignment is a later placement of the same IP for the same Egress.
 fn is_continued_by(before: &v1::Assignment, now: &v1::Assignment) -> bool {
     before.egress == now.egress && before.epoch != now.epoch && before.epoch != 0 && now.epoch != 0
@@ -498,7 +505,6 @@ impl Agent {
         let Some(stream) = &mut self.stream else {
             return false;
         };
-        let lease = options.lease;
         stream.is_of_earlier_release = report.witness.is_none();
         self.error = report.trouble;
         self.ignores_vlans = !report.supports_vlans;
@@ -506,58 +512,25 @@ impl Agent {
         if report.lease == 0 {
             return false;
         }
-
-        let carried: BTreeMap<IpAddr, _> = report
-            .carried
-            .into_iter()
-            .filter_map(|hosted| Some((hosted.address.parse().ok()?, hosted)))
-            .collect();
+        let boot = stream.identity.boot.clone();
         let is_current = report.obeyed >= stream.last_assignment_order;
+
+        let carried = parse_carried(report.carried);
         if report.obeyed == 0 {
             self.resume_long_lease(&carried);
         }
         let may_hold = self.compute_may_hold(&carried, is_current, now);
-        let unreleased = may_hold
-            .iter()
-            .filter(|address| !self.assignments.contains_key(*address));
-        let unreleased = unreleased
-            .map(|address| {
-                (
-                    *address,
-                    self.unreleased.get(address).copied().unwrap_or(now),
-                )
-            })
-            .collect();
+        let unreleased = self.compute_unreleased(&may_hold, now);
 
         // The report is read first, because it may be the one that has the release.
-        if is_release_overdue(
-            &unreleased,
-            |address| is_current && is_released(&carried, address),
-            lease,
-            now,
-        ) {
+        let is_closed = |address: &IpAddr| is_current && is_released(&carried, address);
+        if is_release_overdue(&unreleased, is_closed, options.lease, now) {
             return false;
         }
 
-        let has_given_up = self
-            .may_hold
-            .as_ref()
-            .is_none_or(|before| before.len() > may_hold.len());
-        let own_addresses = report
-            .own_addresses
-            .iter()
-            .filter_map(|address| address.parse().ok())
-            .collect();
+        // From here on, the report counts as a heartbeat.
         self.unreleased = unreleased;
-
-        let Some(stream) = &mut self.stream else {
-            return false;
-        };
-        let activity = std::mem::replace(&mut self.activity, Activity::Awake);
-        if activity != Activity::Awake {
-            self.lost_at = now + with_margin(lease);
-            stream.needs_heartbeat = false;
-        }
+        let activity = self.wake(options.lease, now);
 
         let last_lease = report.last_lease_ms.map(Duration::from_millis);
         let (state, length) = choose_session_state(
@@ -567,41 +540,23 @@ impl Agent {
             &may_hold,
             options,
         );
-        let mut wanted = Session {
-            boot: stream.identity.boot.clone(),
-            lease: to_millis(length),
-            state,
-        };
 
         // The first order of a stream grants a lease. Until the fence has applied it, a longer one
         // may be in effect.
         let may_have_longer_lease = report.obeyed == 0 || last_lease.is_some();
-        let previous = self
-            .desired
+        let lease = self.renew_deadline(length, may_have_longer_lease, now);
+        self.record_lease_request(report.lease, length, last_lease.is_some(), now);
+        let wanted = Session { boot, lease, state };
+
+        let own_addresses = report
+            .own_addresses
+            .iter()
+            .filter_map(|address| address.parse().ok())
+            .collect();
+        let has_given_up = self
+            .may_hold
             .as_ref()
-            .filter(|session| session.state != SessionState::Vanished);
-        if let Some(previous) = previous
-            && may_have_longer_lease
-        {
-            wanted.lease = wanted.lease.max(previous.lease);
-            self.lost_at = self.lost_at.max(now + with_margin(length));
-        } else {
-            self.lost_at = now + with_margin(length);
-        }
-
-        // Only an agent of 0.1.0 names its restart lease in a report. Later ones activate it on the
-        // shutdown ack.
-        let names_restart_lease = stream.is_of_earlier_release && last_lease.is_some();
-        stream.pending_lease = Some((
-            report.lease,
-            if names_restart_lease {
-                length
-            } else {
-                stream.lease
-            },
-        ));
-        stream.stopping_since = last_lease.map(|_| stream.stopping_since.unwrap_or(now));
-
+            .is_none_or(|before| before.len() > may_hold.len());
         let has_changed = has_given_up
             || self.last_heartbeat.is_none()
             || activity == Activity::HeartbeatRequested
@@ -615,6 +570,83 @@ impl Agent {
         self.carried = carried;
         self.own_addresses = own_addresses;
         self.update_long_lease(extension, report.obeyed, now) || has_changed
+    }
+
+    /// The IPs that the Node may hold although they are no longer assigned to it, each with the
+    /// time at which a report first showed that.
+    fn compute_unreleased(
+        &self,
+        may_hold: &BTreeSet<IpAddr>,
+        now: Instant,
+    ) -> BTreeMap<IpAddr, Instant> {
+        may_hold
+            .iter()
+            .filter(|address| !self.assignments.contains_key(*address))
+            .map(|address| {
+                let since = self.unreleased.get(address).copied().unwrap_or(now);
+                (*address, since)
+            })
+            .collect()
+    }
+
+    /// Gives an idle agent the deadline of the regular lease again. Returns its previous activity.
+    fn wake(&mut self, lease: Duration, now: Instant) -> Activity {
+        let activity = std::mem::replace(&mut self.activity, Activity::Awake);
+        if activity != Activity::Awake {
+            self.lost_at = now + with_margin(lease);
+            if let Some(stream) = &mut self.stream {
+                stream.needs_heartbeat = false;
+            }
+        }
+        activity
+    }
+
+    /// Declares the Node lost no sooner than `length` and the margin after this heartbeat. Returns
+    /// the longest lease that may be valid there, in milliseconds, for its session.
+    ///
+    /// While a longer lease of the previous session may be in effect, neither of the two shrinks.
+    fn renew_deadline(
+        &mut self,
+        length: Duration,
+        may_have_longer_lease: bool,
+        now: Instant,
+    ) -> u64 {
+        let previous = self
+            .desired
+            .as_ref()
+            .filter(|session| session.state != SessionState::Vanished);
+        if let Some(previous) = previous
+            && may_have_longer_lease
+        {
+            self.lost_at = self.lost_at.max(now + with_margin(length));
+            to_millis(length).max(previous.lease)
+        } else {
+            self.lost_at = now + with_margin(length);
+            to_millis(length)
+        }
+    }
+
+    /// Records the armed lease that an order may grant, and since when the agent is stopping.
+    fn record_lease_request(
+        &mut self,
+        key: u32,
+        length: Duration,
+        is_stopping: bool,
+        now: Instant,
+    ) {
+        let Some(stream) = &mut self.stream else {
+            return;
+        };
+
+        // Only an agent of 0.1.0 names its restart lease in a report. Later ones activate it on the
+        // shutdown ack.
+        let duration = if stream.is_of_earlier_release && is_stopping {
+            length
+        } else {
+            stream.lease
+        };
+        stream.pending_lease = Some((key, duration));
+        stream.stopping_since = is_stopping.then_some(stream.stopping_since.unwrap_or(now));
     }
 
     /// Whether the long lease is that of the present session's boot.
