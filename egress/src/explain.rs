@@ -216,33 +216,9 @@ impl Explainer<'_> {
                     ),
                 }
             }
-            (Some(egress), Ok(source)) => match self.states.realised_state(egress, source) {
-                Some(Realised::On(host))
-                    if self.find_rule_state(&host, address) == RuleState::Pending =>
-                {
-                    format!("The Egress Node {host} has not confirmed its rule for this Pod yet.")
-                }
-                Some(Realised::On(_)) if rule == RuleState::Unknown => {
-                    format!(
-                        "The agent on Node {node} is too old to confirm that it applies SNAT to {source}."
-                    )
-                }
-                Some(Realised::On(_)) => {
-                    format!(
-                        "SNAT to {source} on Node {egress_node}.{}",
-                        self.explain_balance(egress, node, egress_node)
-                    )
-                }
-                Some(Realised::Impaired(_, why)) => {
-                    format!("SNAT to {source}, but traffic may be lost: {why}.")
-                }
-                Some(Realised::Pending(why) | Realised::Blocked(why)) => {
-                    format!("Traffic is dropped for now: {why}.")
-                }
-                Some(Realised::Unplaced) | None => {
-                    format!("Traffic is dropped: {source} is not assigned to a Node.")
-                }
-            },
+            (Some(egress), Ok(source)) => {
+                self.explain_snat(egress, source, node, address, egress_node, rule)
+            }
         };
         if let Some(source) = route.source.parse().ok().filter(|_| exempt.is_none()) {
             verdict.extend(
@@ -289,6 +265,45 @@ impl Explainer<'_> {
             }
         }
         path
+    }
+
+    /// The verdict for a Pod on `node` whose traffic has an egress IP as its `source`.
+    fn explain_snat(
+        &self,
+        egress: &Name,
+        source: IpAddr,
+        node: &Name,
+        address: IpAddr,
+        egress_node: &str,
+        rule: RuleState,
+    ) -> String {
+        match self.states.realised_state(egress, source) {
+            Some(Realised::On(host))
+                if self.find_rule_state(&host, address) == RuleState::Pending =>
+            {
+                format!("The Egress Node {host} has not confirmed its rule for this Pod yet.")
+            }
+            Some(Realised::On(_)) if rule == RuleState::Unknown => {
+                format!(
+                    "The agent on Node {node} is too old to confirm that it applies SNAT to {source}."
+                )
+            }
+            Some(Realised::On(_)) => {
+                format!(
+                    "SNAT to {source} on Node {egress_node}.{}",
+                    self.explain_balance(egress, node, egress_node)
+                )
+            }
+            Some(Realised::Impaired(_, why)) => {
+                format!("SNAT to {source}, but traffic may be lost: {why}.")
+            }
+            Some(Realised::Pending(why) | Realised::Blocked(why)) => {
+                format!("Traffic is dropped for now: {why}.")
+            }
+            Some(Realised::Unplaced) | None => {
+                format!("Traffic is dropped: {source} is not assigned to a Node.")
+            }
+        }
     }
 
     /// Whether a Pod with this source keeps it on the way to another floating IP.

@@ -247,6 +247,7 @@ impl Term {
         history.spawn_blocking(move || list_ended_sessions(&store, revision));
         let mut pod_reads = JoinSet::<(Name, String, Option<bool>)>::new();
         let mut unpublished = None;
+
         while !requests.is_closed() {
             let first = tokio::select! {
                 () = self.urgent_request.notified() => None,
@@ -263,6 +264,7 @@ impl Term {
                 Ok(()) = revisions.changed() => None,
                 _ = ticks.tick() => None,
             };
+
             let now = Instant::now();
             let speakers = gateway.view.take_changed_speakers().into_iter();
             let speakers =
@@ -277,6 +279,7 @@ impl Term {
                     .then_some(Input::LedgerChanged),
             );
             revision = newest;
+
             let queued = (0..requests.len()).map_while(|_| requests.try_recv().ok());
             // A turn may visit every IP, so one update for each would fall behind a large rollout.
             let pods = (0..updates.len()).map_while(|_| updates.try_recv().ok());
@@ -286,25 +289,9 @@ impl Term {
                 .chain(queued)
                 .chain(changes.map(Request::Input))
             {
-                match request {
-                    Request::Input(input) => {
-                        coordinator.handle_input(
-                            input,
-                            |uid| gateway.view.runs_on_host(uid),
-                            Instant::now(),
-                        );
-                    }
-                    Request::Heartbeat(input, extension) => {
-                        coordinator.handle_extended_input(
-                            input,
-                            extension,
-                            |uid| gateway.view.runs_on_host(uid),
-                            Instant::now(),
-                        );
-                    }
-                    Request::Query(answer) => answer(&coordinator),
-                }
+                self.handle_request(&mut coordinator, request);
             }
+
             for (node, uid) in coordinator.take_pod_reads() {
                 let view = gateway.view.clone();
                 pod_reads.spawn(async move {
@@ -313,6 +300,7 @@ impl Term {
                     (node, uid, read.ok().flatten())
                 });
             }
+
             if coordinator.needs_ledger() {
                 node.read(|ledger| coordinator.read_ledger(ledger));
             }
@@ -351,6 +339,26 @@ impl Term {
             // The proposals share this thread, and an urgent request may be ready after every turn.
             yield_now().await;
         }
+
+        self.clear_gauges();
+    }
+
+    fn handle_request(&self, coordinator: &mut Coordinator, request: Request) {
+        let is_pod_running = |uid: &str| self.gateway.view.runs_on_host(uid);
+        match request {
+            Request::Input(input) => {
+                coordinator.handle_input(input, is_pod_running, Instant::now());
+            }
+            Request::Heartbeat(input, extension) => {
+                coordinator.handle_extended_input(input, extension, is_pod_running, Instant::now());
+            }
+            Request::Query(answer) => answer(&*coordinator),
+        }
+    }
+
+    /// Resets the gauges and the failover blocker, which only a leader knows.
+    fn clear_gauges(&self) {
+        let gateway = &self.gateway;
         gateway.set_failover_blocker(None);
         gateway.count(&[], &[]);
         gateway.metrics.set_fault_gauges(&[]);

@@ -126,31 +126,20 @@ impl Traffic {
             suspected.insert(key, since);
             now >= since + REPORT_DELAY_MAX
         };
-        let mut faults = BTreeMap::<_, BTreeSet<_>>::new();
+
         let agentless = agentless
             .filter(|node| routes.ips_used_on(node).next().is_some())
             .take(AGENTLESS_MAX);
         let agentless = agentless
             .filter(|node| has_lasted(((*node).clone(), None)))
             .map(|node| (node, None));
+        let failing = self
+            .rule_errors
+            .iter()
+            .map(|(node, error)| (node, Some(error)));
         self.stranded.clear();
-        for (node, error) in agentless.chain(
-            self.rule_errors
-                .iter()
-                .map(|(node, error)| (node, Some(error))),
-        ) {
-            let stale = routes.list_stale_ips(node, |address| has_moved(node, address));
-            for address in routes.ips_used_on(node) {
-                let mut fault = describe_missing_rules(node, error);
-                if error.is_none() && stale.contains(&address) {
-                    fault.message = format!(
-                        "Pods on Node {node} have no way out, because its agent is not connected and their egress IP has moved"
-                    );
-                    self.stranded.insert((node.clone(), address));
-                }
-                faults.entry(address).or_default().insert(fault);
-            }
-        }
+        let nodes = agentless.chain(failing);
+        let mut faults = find_missing_rules(nodes, has_moved, routes, &mut self.stranded);
 
         let find_host = |address: &str| {
             hosts
@@ -175,6 +164,7 @@ impl Traffic {
                     .map(path_key),
             );
         }
+
         for (node, report) in &self.reports {
             for stall in &report.stalls {
                 let Some((address, host)) =
@@ -184,20 +174,9 @@ impl Traffic {
                 };
                 // A Node's report is trusted only for its own traffic.
                 let fault = if node == host {
-                    // The two ages grow in turns, so a verdict near the margin would flap.
-                    let is_established = self
-                        .faults_of(address)
-                        .filter(|fault| {
-                            fault.node == *host
-                                && fault.pod_node.as_deref() == Some(&stall.pod_node)
-                        })
-                        .any(|fault| fault.kind == TrafficFault::Misdirected);
-                    let mut candidates = receivers.get(&stall.address).into_iter().flatten();
-                    let receiver = candidates
-                        .clone()
-                        .find(|(_, report)| has_reply_during(report, stall))
-                        .or_else(|| candidates.next().filter(|_| is_established));
-                    explain_egress_node_stall(stall, receiver.map(|(node, _)| *node))
+                    let candidates = receivers.get(&stall.address).map_or(&[][..], Vec::as_slice);
+                    let receiver = self.find_receiver(address, host, stall, candidates);
+                    explain_egress_node_stall(stall, receiver)
                 } else if **node == *stall.pod_node
                     && routes.ips_used_on(node).any(|it| it == address)
                 {
@@ -235,6 +214,29 @@ impl Traffic {
         }
         self.suspected = suspected;
         std::mem::replace(&mut self.faults, faults) != self.faults
+    }
+
+    /// The Node among `candidates` that gets the replies which a stall on `host` lacks.
+    fn find_receiver<'a>(
+        &self,
+        address: IpAddr,
+        host: &Name,
+        stall: &Stall,
+        candidates: &[(&'a Name, &TrafficReport)],
+    ) -> Option<&'a Name> {
+        // The two ages grow in turns, so a verdict near the margin would flap.
+        let is_established = self
+            .faults_of(address)
+            .filter(|fault| {
+                fault.node == *host && fault.pod_node.as_deref() == Some(&stall.pod_node)
+            })
+            .any(|fault| fault.kind == TrafficFault::Misdirected);
+
+        candidates
+            .iter()
+            .find(|(_, report)| has_reply_during(report, stall))
+            .or_else(|| candidates.first().filter(|_| is_established))
+            .map(|(node, _)| *node)
     }
 
     /// The faults of an egress IP, the worst first.
@@ -427,6 +429,31 @@ fn describe_missing_rules(node: &Name, error: Option<&String>) -> Fault {
         node: node.clone(),
         pod_node: Some(node.clone()),
     }
+}
+
+/// The faults of the IPs that the Pods of these Nodes use. Each Node comes with the error of its
+/// rules, or with `None` if it has no agent. Adds those whose IP has moved to `stranded`.
+fn find_missing_rules<'a>(
+    nodes: impl Iterator<Item = (&'a Name, Option<&'a String>)>,
+    has_moved: impl Fn(&Name, IpAddr) -> bool,
+    routes: &Routes,
+    stranded: &mut BTreeSet<(Name, IpAddr)>,
+) -> BTreeMap<IpAddr, BTreeSet<Fault>> {
+    let mut faults = BTreeMap::<_, BTreeSet<_>>::new();
+    for (node, error) in nodes {
+        let stale = routes.list_stale_ips(node, |address| has_moved(node, address));
+        for address in routes.ips_used_on(node) {
+            let mut fault = describe_missing_rules(node, error);
+            if error.is_none() && stale.contains(&address) {
+                fault.message = format!(
+                    "Pods on Node {node} have no way out, because its agent is not connected and their egress IP has moved"
+                );
+                stranded.insert((node.clone(), address));
+            }
+            faults.entry(address).or_default().insert(fault);
+        }
+    }
+    faults
 }
 
 fn describe_exhaustion(
