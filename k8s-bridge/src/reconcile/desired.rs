@@ -7,12 +7,12 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_k8s_objects::{Kind, Object};
+use holdfast_k8s_objects::{Kind, Node, Object};
 use holdfast_k8s_status::{Refusal, addresses_were_chosen, drop_replaced_choices};
 use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::command::{Grant, LosePod, ObjectId, Owner, StatefulSetId};
 use holdfast_statemachine::floating::Float;
-use holdfast_statemachine::{Action, Name, Rejection, Source, rules};
+use holdfast_statemachine::{Action, Name, Rejection, Rules, Source, rules};
 use jiff::Timestamp;
 use tracing::debug;
 
@@ -399,18 +399,11 @@ impl Reconciler {
         for warning in translated.warnings {
             self.emit_warning(key, live, warning.reason, warning.text);
         }
+
         let in_force = self.ledger.read(|ledger| ledger.tables().clock().rules);
         let action = match (translated.action, object) {
             (Some(Action::PutNode(mut put)), Object::Node(node)) => {
-                let before = self
-                    .ledger
-                    .read(|ledger| ledger.tables().nodes().get(&put.name).map(|row| row.ready));
-                let (ready, again) = self.readiness.evaluate(node, before, Timestamp::now());
-                if let Some(delay) = again {
-                    debug!(ready, ?delay, "the Node's readiness changes after a delay");
-                    self.queues.reconcile.add_after(key.clone(), delay);
-                }
-                put.ready = ready;
+                put.ready = self.evaluate_readiness(key, &put.name, node);
                 Some(Action::PutNode(put))
             }
             (Some(Action::PutEgress(mut put)), Object::Egress(egress)) => {
@@ -429,17 +422,7 @@ impl Reconciler {
                 Some(Action::PutEgress(put))
             }
             (Some(_), Object::IpamClaim(_)) if !rules::supports_ipam_claims(in_force) => {
-                let not_yet = Rejection::NotYet {
-                    what: "an IPAMClaim".into(),
-                    needs: 3,
-                    in_force,
-                };
-                let refusal = Refusal {
-                    reason: (&not_yet).into(),
-                    message: not_yet.to_string(),
-                    generation: live.generation,
-                };
-                self.record_refusal(key, live, refusal);
+                self.refuse_unsupported_claim(key, live, in_force);
                 return None;
             }
             (Some(Action::Reserve(reserve)), Object::IpamClaim(_)) if follows_claims => {
@@ -477,6 +460,33 @@ impl Reconciler {
                 action => action,
             });
         Some((actions.collect(), translated.unread))
+    }
+
+    /// Whether a Node counts as ready. It is queued again if that will change after a delay.
+    fn evaluate_readiness(&self, key: &Key, name: &Name, node: &Node) -> bool {
+        let before = self
+            .ledger
+            .read(|ledger| ledger.tables().nodes().get(name).map(|row| row.ready));
+        let (ready, again) = self.readiness.evaluate(node, before, Timestamp::now());
+        if let Some(delay) = again {
+            debug!(ready, ?delay, "the Node's readiness changes after a delay");
+            self.queues.reconcile.add_after(key.clone(), delay);
+        }
+        ready
+    }
+
+    fn refuse_unsupported_claim(&self, key: &Key, live: &Live, in_force: Rules) {
+        let not_yet = Rejection::NotYet {
+            what: "an IPAMClaim".into(),
+            needs: 3,
+            in_force,
+        };
+        let refusal = Refusal {
+            reason: (&not_yet).into(),
+            message: not_yet.to_string(),
+            generation: live.generation,
+        };
+        self.record_refusal(key, live, refusal);
     }
 
     /// Reports the annotations of a pool that the ledger cannot apply yet.

@@ -56,21 +56,8 @@ impl LeaderSession {
         restores: &RestoreDetector,
     ) -> SessionEnd {
         let (recorder, events) = Recorder::new(report.clone());
-        let reader = ledger.clone();
-        let objects = Objects::new(client).with_reservations(move |id| {
-            reader.read(|it| {
-                it.tables()
-                    .reservations()
-                    .get(id)
-                    .is_some_and(|row| row.spec.is_some())
-            })
-        });
-        let session = LeaderSession {
-            ledger,
-            objects: Arc::new(objects),
-            queues: Arc::default(),
-            feedback: Arc::new(Feedback::new(recorder, report.clone())),
-        };
+        let session = LeaderSession::new(ledger, client, recorder, &report);
+
         // Adoption begins before anything is listed. From then on the ledger allocates no address
         // that a Kubernetes object already claims.
         let adoption = session.build_adoption(options.mode);
@@ -78,11 +65,13 @@ impl LeaderSession {
             Ok(is_complete) => is_complete,
             Err(ended) => return ended,
         };
+
         pods.set_objects(&session.objects);
         pods.set_feedback(&session.feedback);
         pods.node_problems
             .start_session(&session.objects, &session.feedback);
         let reconciler = Arc::new(session.build_reconciler(options));
+
         // Dropping a set ends every task in it.
         let mut tasks = Tasks::default();
         tasks.spawn(events::write(
@@ -106,6 +95,7 @@ impl LeaderSession {
             .unzip();
         let lists = session.spawn_informers(&mut tasks, options.mode, watch_events);
         report.begin_lanes(lists.iter().map(|list| Lane::of(list.kind)));
+
         // Only the first start of a Raft cluster needs the lists of all kinds at once, because
         // claims of one kind may contradict those of another.
         if !is_adopted {
@@ -154,6 +144,7 @@ impl LeaderSession {
                 policies.run_cilium_policies(gateway).await;
             }
         });
+
         let mut lanes = JoinSet::new();
         for lane in session.build_lanes(&lists, &reconciler, options) {
             match options.mode {
@@ -163,6 +154,40 @@ impl LeaderSession {
                 Mode::Antrea => lanes.spawn(lane.run(Antrea::new(session.ledger.clone()))),
             };
         }
+
+        LeaderSession::wait_for_end(&mut lanes, &mut tasks, &report).await
+    }
+
+    fn new(
+        ledger: TermLedger,
+        client: Client,
+        recorder: Recorder,
+        report: &Arc<Report>,
+    ) -> LeaderSession {
+        let reader = ledger.clone();
+        let objects = Objects::new(client).with_reservations(move |id| {
+            reader.read(|it| {
+                it.tables()
+                    .reservations()
+                    .get(id)
+                    .is_some_and(|row| row.spec.is_some())
+            })
+        });
+
+        LeaderSession {
+            ledger,
+            objects: Arc::new(objects),
+            queues: Arc::default(),
+            feedback: Arc::new(Feedback::new(recorder, report.clone())),
+        }
+    }
+
+    /// Waits until a lane or a task ends, and reports it if that is a failure.
+    async fn wait_for_end(
+        lanes: &mut JoinSet<SessionEnd>,
+        tasks: &mut Tasks,
+        report: &Report,
+    ) -> SessionEnd {
         let failure = tokio::select! {
             ended = lanes.join_next() => match ended {
                 Some(Ok(SessionEnd::Failed)) | None => None,
@@ -171,6 +196,7 @@ impl LeaderSession {
             },
             ended = tasks.0.join_next() => ended.and_then(Result::err),
         };
+
         let why = failure.map_or_else(
             || "a task exited unexpectedly".to_owned(),
             |error| error.to_string(),

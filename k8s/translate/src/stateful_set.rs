@@ -35,17 +35,8 @@ pub(super) fn translate_stateful_set(
     let (pools, mut fixed) = requested_pools_and_addresses(set, within, accepted, diagnostics);
     let replicas = set.spec.replicas.unwrap_or(1);
     let start = set.spec.ordinals.start;
-    if replicas > REPLICAS_MAX {
-        diagnostics.reject_field(
-            "spec.replicas",
-            &replicas.to_string(),
-            format!("0 to {REPLICAS_MAX}"),
-        );
-    }
-    if u64::from(start) + u64::from(replicas) > ORDINALS_END {
-        let allowed = format!("start + replicas must not exceed {ORDINALS_END}");
-        diagnostics.reject_field("spec.ordinals.start", &start.to_string(), allowed);
-    }
+    check_ordinals(start, replicas, diagnostics);
+
     let own = &metadata.annotations;
     let headroom =
         diagnostics.parse_or_fallback(own, annotations::HEADROOM, annotations::headroom, None, "0");
@@ -64,6 +55,7 @@ pub(super) fn translate_stateful_set(
         None,
         "retain",
     );
+
     // A released address cannot be recovered, but one that is retained for too long can be
     // released.
     let longest = Some(Retention::After(duration::LONGEST));
@@ -82,6 +74,7 @@ pub(super) fn translate_stateful_set(
         longest,
         &duration::format(duration::LONGEST),
     );
+
     let reserve = |id: StatefulSetId, (pools, fixed): PoolsAndAddresses| Reserve {
         id,
         uid: uid(Kind::StatefulSet, metadata),
@@ -103,6 +96,7 @@ pub(super) fn translate_stateful_set(
             rolled_out: is_rolled_out(set),
         },
     };
+
     let layout = template_layout(set, &pools, lookup);
     layout.report_warnings(lookup, diagnostics);
     let id = stateful_set_id(metadata);
@@ -137,6 +131,7 @@ pub(super) fn translate_stateful_set(
             uid: row.uid.clone(),
         })
         .collect();
+
     diagnostics.further.extend(
         networks
             .into_iter()
@@ -146,6 +141,20 @@ pub(super) fn translate_stateful_set(
         .further
         .extend(left.into_iter().map(Action::ReleaseReservation));
     reserve(id, own)
+}
+
+fn check_ordinals(start: u32, replicas: u32, diagnostics: &mut Diagnostics) {
+    if replicas > REPLICAS_MAX {
+        diagnostics.reject_field(
+            "spec.replicas",
+            &replicas.to_string(),
+            format!("0 to {REPLICAS_MAX}"),
+        );
+    }
+    if u64::from(start) + u64::from(replicas) > ORDINALS_END {
+        let allowed = format!("start + replicas must not exceed {ORDINALS_END}");
+        diagnostics.reject_field("spec.ordinals.start", &start.to_string(), allowed);
+    }
 }
 
 /// Whether a StatefulSet's Namespace decides its pools, because its Pod template does not.

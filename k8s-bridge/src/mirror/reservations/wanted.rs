@@ -173,28 +173,33 @@ pub fn build_desired_reservation(
     let mut status = serde_json::to_value(status)
         .expect("a status holds only numbers, texts and lists, which are JSON");
     if let Some(refusal) = refusal {
-        // The generation that is refused is the StatefulSet's, and a condition names that of its
-        // own object.
-        let kept = if is_known {
-            "; the last accepted spec stays in effect"
-        } else {
-            ""
-        };
-        let message = cut_message(refusal.message) + kept;
-        let refusal = Refusal {
-            message,
-            generation: None,
-            ..refusal
-        };
-        refuse(
-            &mut status,
-            Kind::StatefulSet,
-            &refusal,
-            &time_of(now.as_second()),
-        );
+        show_refusal(&mut status, refusal, is_known, now);
     }
 
     Ok(Some(DesiredReservation { owner, status }))
+}
+
+/// Shows why a StatefulSet's spec is refused. `is_known` means that the ledger has an earlier one.
+fn show_refusal(status: &mut Value, refusal: Refusal, is_known: bool, now: Timestamp) {
+    // The generation that is refused is the StatefulSet's, and a condition names that of its own
+    // object.
+    let kept = if is_known {
+        "; the last accepted spec stays in effect"
+    } else {
+        ""
+    };
+    let message = cut_message(refusal.message) + kept;
+    let refusal = Refusal {
+        message,
+        generation: None,
+        ..refusal
+    };
+    refuse(
+        status,
+        Kind::StatefulSet,
+        &refusal,
+        &time_of(now.as_second()),
+    );
 }
 
 /// In mode `antrea`, the pools of which the ordinals of a StatefulSet have addresses, each with the
