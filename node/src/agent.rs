@@ -116,18 +116,7 @@ async fn run_until(
     let cold_start = || ColdStart::open(node.clone(), directory.clone());
 
     if let Some(options) = gateway.take_if(|_| installation.task == Task::Uninstall) {
-        let give_up = std::future::ready(Duration::ZERO);
-        egress::run(
-            options,
-            floating,
-            controller.clone(),
-            run_dir.clone(),
-            cold_start()?,
-            Arc::default(),
-            give_up,
-        )
-        .await?;
-        egress::cleanup(&run_dir)?;
+        remove_gateway(options, floating, &controller, &run_dir, cold_start()?).await?;
     }
     if gateway.is_none() {
         ColdStart::remove_checkpoint(&directory)?;
@@ -138,12 +127,7 @@ async fn run_until(
         journal.clone(),
         gateway.as_ref().map(|_| Arc::default()),
     ));
-
-    let socket = journal.directory.socket();
-    let bell = journal.directory.bell();
-    files::remove_if_exists(&socket).and(files::remove_if_exists(&bell))?;
-    let socket = UnixListener::bind(&socket).map_err(with_path(&socket))?;
-    let bell = UnixDatagram::bind(&bell).map_err(with_path(&bell))?;
+    let (socket, bell) = bind_sockets(&journal.directory)?;
 
     if installation.task == Task::Install {
         installation.install_plugins()?;
@@ -210,4 +194,36 @@ async fn run_until(
         never = session => never,
         Some(ended) = tasks.join_next() => ended?,
     }
+}
+
+/// Stops the gateway without a restart lease, and removes it from the kernel.
+async fn remove_gateway(
+    options: GatewayOptions,
+    floating: FloatingOptions,
+    controller: &Arc<Controller>,
+    run_dir: &Path,
+    cold_start: ColdStart,
+) -> io::Result<()> {
+    let give_up = std::future::ready(Duration::ZERO);
+    egress::run(
+        options,
+        floating,
+        controller.clone(),
+        run_dir.to_owned(),
+        cold_start,
+        Arc::default(),
+        give_up,
+    )
+    .await?;
+    egress::cleanup(run_dir)
+}
+
+/// Binds the two sockets of the CNI plugin, in place of those that a previous agent has left.
+fn bind_sockets(directory: &Directory) -> io::Result<(UnixListener, UnixDatagram)> {
+    let socket = directory.socket();
+    let bell = directory.bell();
+    files::remove_if_exists(&socket).and(files::remove_if_exists(&bell))?;
+    let socket = UnixListener::bind(&socket).map_err(with_path(&socket))?;
+    let bell = UnixDatagram::bind(&bell).map_err(with_path(&bell))?;
+    Ok((socket, bell))
 }

@@ -119,6 +119,7 @@ impl Plan<'_> {
                 .find_map(|address| self.check_address(*address, pool, settings).err())?;
             Some((pool.name.clone(), why.to_string()))
         });
+
         let [ipv4_fault, ipv6_fault] = Family::BOTH.map(|family| {
             let pods = self.local_pods().filter(|(address, pod)| {
                 pod.is_selected() && Family::from_address(*address) == family
@@ -134,6 +135,7 @@ impl Plan<'_> {
                 .map(|fault| fault.to_string())
                 .unwrap_or_default()
         });
+
         let mut listed = self.orders.nodes.get(node).into_iter().flatten();
         let taken = listed.find(|address| {
             self.network
@@ -145,9 +147,11 @@ impl Plan<'_> {
                 "the kubelet reports egress IP {address} as a Node address: start it with --node-ip"
             )
         });
+
         let bridged = self
             .local_pods()
             .filter(|(address, pod)| pod.is_selected() && self.is_bridged(*address));
+
         let is_routed = |pool: &&Pool| {
             pool.addresses
                 .iter()
@@ -160,6 +164,7 @@ impl Plan<'_> {
             .filter(is_routed)
             .map(|pool| pool.name.clone())
             .collect();
+
         let is_on_uplink = |address: &IpAddr| {
             self.network
                 .find_lan_address(*address)
@@ -173,21 +178,10 @@ impl Plan<'_> {
             .filter(is_on_lan)
             .map(|pool| pool.name.clone())
             .collect();
+
         let unfenced = (self.options.keeps_without_quorum && !routed_pools.is_empty())
             .then(|| KEEP_WARNING.to_owned());
-        let of_mode = match settings.forwarding {
-            Some(_) => vec![
-                self.check_pod_cidrs(),
-                check_tcp_pickup(settings),
-                self.check_cilium_masquerading()
-                    .filter(|_| self.network.link_named(CILIUM_LINK).is_some())
-                    .map(|warning| format!("with Cilium's bpf.masquerade: {warning}")),
-            ],
-            None => vec![
-                self.check_cilium_masquerading(),
-                self.check_cilium_node_port(),
-            ],
-        };
+        let of_mode = self.check_mode(settings);
 
         v1::NodeHealth {
             routed_pools,
@@ -213,6 +207,23 @@ impl Plan<'_> {
             bridged_lans: self.lans.iter().map(IpNet::to_string).collect(),
             keeps_source_ports: self.options.keeps_source_ports,
             ..v1::NodeHealth::default()
+        }
+    }
+
+    /// The warnings that depend on whether the agent or Cilium forwards the traffic.
+    fn check_mode(&self, settings: &Settings) -> Vec<Option<String>> {
+        match settings.forwarding {
+            Some(_) => vec![
+                self.check_pod_cidrs(),
+                check_tcp_pickup(settings),
+                self.check_cilium_masquerading()
+                    .filter(|_| self.network.link_named(CILIUM_LINK).is_some())
+                    .map(|warning| format!("with Cilium's bpf.masquerade: {warning}")),
+            ],
+            None => vec![
+                self.check_cilium_masquerading(),
+                self.check_cilium_node_port(),
+            ],
         }
     }
 

@@ -232,25 +232,7 @@ impl State {
             self.steps.clone(),
         );
 
-        let [packets, bytes, dropped]: [Family<Vec<(&str, String)>, Counter>; 3] =
-            Default::default();
-        for (address, (egress, count)) in &readings.sent {
-            let labels = vec![("egress", egress.clone()), ("address", address.to_string())];
-            packets.get_or_create(&labels).inc_by(count.packets);
-            bytes.get_or_create(&labels).inc_by(count.bytes);
-        }
-        for (reason, count) in &readings.dropped {
-            dropped
-                .get_or_create(&vec![("reason", (*reason).to_owned())])
-                .inc_by(*count);
-        }
-        registry.register("egress_packets", "Packets sent from an egress IP", packets);
-        registry.register_with_unit("egress", "Bytes sent from an egress IP", Unit::Bytes, bytes);
-        registry.register(
-            "egress_dropped_packets",
-            "Packets dropped so that they do not leave with the wrong source IP",
-            dropped,
-        );
+        register_traffic(&readings, registry);
 
         let help = "Connections on this Node for which NAT found no free port";
         registry.register(
@@ -287,4 +269,27 @@ impl State {
             }
         }
     }
+}
+
+/// Registers the counts of sent and dropped packets.
+fn register_traffic(readings: &Readings, registry: &mut Registry) {
+    let [packets, bytes, dropped]: [Family<Vec<(&str, String)>, Counter>; 3] = Default::default();
+    for (address, (egress, count)) in &readings.sent {
+        let labels = vec![("egress", egress.clone()), ("address", address.to_string())];
+        packets.get_or_create(&labels).inc_by(count.packets);
+        bytes.get_or_create(&labels).inc_by(count.bytes);
+    }
+    for (reason, count) in &readings.dropped {
+        dropped
+            .get_or_create(&vec![("reason", (*reason).to_owned())])
+            .inc_by(*count);
+    }
+
+    registry.register("egress_packets", "Packets sent from an egress IP", packets);
+    registry.register_with_unit("egress", "Bytes sent from an egress IP", Unit::Bytes, bytes);
+    registry.register(
+        "egress_dropped_packets",
+        "Packets dropped so that they do not leave with the wrong source IP",
+        dropped,
+    );
 }

@@ -13,7 +13,7 @@ use super::claims::Claims;
 use super::cold_start::ColdStart;
 use super::data_plane::{Channels, DataPlane, Event};
 use super::failpoints::Failpoints;
-use super::fence::{Fence, Writer};
+use super::fence::{CommittedFence, DesiredFence, Fence, Writer};
 use super::options::{FloatingOptions, GatewayOptions};
 use super::peers::Peers;
 use super::runtime::Runtime;
@@ -41,14 +41,7 @@ pub async fn run(
     let fence = Fence::open()?;
     let (to_writer, transactions) = std::sync::mpsc::channel();
     let (results, from_writer) = mpsc::unbounded_channel();
-    let writer = Writer {
-        netlink: Netlink::open_netfilter()?,
-        state: state.clone(),
-        results,
-    };
-    thread::Builder::new()
-        .name("fence".to_owned())
-        .spawn(move || writer.run(&transactions))?;
+    spawn_writer(state.clone(), transactions, results)?;
 
     let witness = Witness::open(
         controller.agent.node.clone(),
@@ -99,7 +92,7 @@ pub async fn run(
 
     let failpoints = Failpoints(Some(run_dir));
     let (stop_sender, stop_receiver) = oneshot::channel();
-    let (end_sender, mut ended) = oneshot::channel();
+    let (end_sender, ended) = oneshot::channel();
     let stop_plane = to_plane.clone();
     let session = async move {
         let leaders = open_streams(&controller, &state);
@@ -144,6 +137,32 @@ pub async fn run(
             end_sender.send(result).ok();
         })?;
 
+    wait_for_session(stop, stop_sender, ended).await
+}
+
+/// Starts the thread that commits the fence's transactions.
+fn spawn_writer(
+    state: Arc<State>,
+    transactions: std::sync::mpsc::Receiver<Option<DesiredFence>>,
+    results: mpsc::UnboundedSender<io::Result<CommittedFence>>,
+) -> io::Result<()> {
+    let writer = Writer {
+        netlink: Netlink::open_netfilter()?,
+        state,
+        results,
+    };
+    thread::Builder::new()
+        .name("fence".to_owned())
+        .spawn(move || writer.run(&transactions))?;
+    Ok(())
+}
+
+/// Passes the restart lease to the session once `stop` yields it, and returns the session's result.
+async fn wait_for_session(
+    stop: impl Future<Output = Duration>,
+    stop_sender: oneshot::Sender<Duration>,
+    mut ended: oneshot::Receiver<io::Result<()>>,
+) -> io::Result<()> {
     let ended = tokio::select! {
         ended = &mut ended => ended,
         last_lease = stop => {

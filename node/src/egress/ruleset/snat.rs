@@ -67,6 +67,7 @@ impl Plan<'_> {
             .local_pods()
             .filter(|(_, pod)| pod.is_selected())
             .collect();
+
         let mut translations = BTreeSet::<Translation>::new();
         for (map, pods) in [
             ("pod-snat", &selected),
@@ -89,27 +90,7 @@ impl Plan<'_> {
             translation.add_chain(table);
         }
         self.add_full_blocks(table);
-        let from_guest = |rule: Rule| rule.iifname(tunnel::NAME);
-        let mut rules = accept_unselected_pods().to_vec();
-        rules.push(from_guest(Rule::any()).jump(COUNT_SENT));
-        rules.extend(for_both_families(|rule| {
-            from_guest(rule).vmap(Source, "guest-snat")
-        }));
-        rules.extend(track_bgp_connections(table));
-        rules.extend(floating::count_inbound());
-        rules.extend(floating::translate_hairpins());
-        // The kernel may choose an egress IP as the Node's own source, briefly or if it has no
-        // other. But a forwarded packet for a floating IP may be from a peer whose IP has just left.
-        rules.extend(self.node_ips().flat_map(|own| {
-            let from_held = Rule::ip(Family::from_address(own)).in_set(Source, "held");
-            let of_node = from_held.clone().iif(0);
-            let to_others =
-                from_held.not_in_set(Field::OriginalDestination, floating::FLOATING_HERE);
-            [of_node, to_others].map(|rule| rule.snat(own, None))
-        }));
-        rules.extend([Rule::any().jump("exempt"), Rule::any().jump(COUNT_SENT)]);
-        rules.extend(for_both_families(|rule| rule.vmap(Source, "pod-snat")));
-        table.add_chain("translate", Some(Hook::Snat(99)), rules);
+        self.add_translate_chain(table);
 
         // A missing route or an old connection must not let a packet out under another source, or
         // past the fence.
@@ -128,12 +109,45 @@ impl Plan<'_> {
                 .iter()
                 .map(|(address, pod)| (*address, pod.paths.map(check))),
         );
+        self.add_verify_chains(table);
+    }
+
+    /// Adds the chain that chooses the SNAT of each new connection.
+    fn add_translate_chain(&self, table: &mut Table) {
+        let from_guest = |rule: Rule| rule.iifname(tunnel::NAME);
+        let mut rules = accept_unselected_pods().to_vec();
+        rules.push(from_guest(Rule::any()).jump(COUNT_SENT));
+        rules.extend(for_both_families(|rule| {
+            from_guest(rule).vmap(Source, "guest-snat")
+        }));
+        rules.extend(track_bgp_connections(table));
+        rules.extend(floating::count_inbound());
+        rules.extend(floating::translate_hairpins());
+
+        // The kernel may choose an egress IP as the Node's own source, briefly or if it has no
+        // other. But a forwarded packet for a floating IP may be from a peer whose IP has just left.
+        rules.extend(self.node_ips().flat_map(|own| {
+            let from_held = Rule::ip(Family::from_address(own)).in_set(Source, "held");
+            let of_node = from_held.clone().iif(0);
+            let to_others =
+                from_held.not_in_set(Field::OriginalDestination, floating::FLOATING_HERE);
+            [of_node, to_others].map(|rule| rule.snat(own, None))
+        }));
+
+        rules.extend([Rule::any().jump("exempt"), Rule::any().jump(COUNT_SENT)]);
+        rules.extend(for_both_families(|rule| rule.vmap(Source, "pod-snat")));
+        table.add_chain("translate", Some(Hook::Snat(99)), rules);
+    }
+
+    /// Adds the chain that checks the source of each packet after SNAT, and those that it leads to.
+    fn add_verify_chains(&self, table: &mut Table) {
         let is_reply = |rule: Rule| rule.equals(Field::Direction, REPLY);
         let to_guest = |rule| {
             is_reply(rule)
                 .in_set(ReplyDestination, "carried")
                 .in_set(Destination, "remote")
         };
+
         let mut rules = Family::BOTH
             .map(|family| self.match_unchecked_packets(family).accept())
             .to_vec();
@@ -141,6 +155,7 @@ impl Plan<'_> {
             Rule::any().oifname(tunnel::NAME).accept(),
             self.match_vxlan(Rule::any()).accept(),
         ]);
+
         // Most packets of an Egress Node. The rules below would accept them after many lookups.
         for uplink in fence::match_hooked_links(&self.uplinks) {
             rules.push(
@@ -155,7 +170,9 @@ impl Plan<'_> {
             None,
             for_both_families(|rule| rule.in_set(Source, "carried").accept()),
         );
+
         rules.extend(for_both_families(|rule| to_guest(rule).goto("stray")));
+
         // The lease is checked on uplinks. By other links only Pods get packets from an egress IP,
         // whether those are the Node's own, ICMP errors of a translated connection, or masqueraded
         // by another program.
@@ -180,12 +197,14 @@ impl Plan<'_> {
                 .map(Rule::return_to_caller)
                 .chain([Rule::any().goto("stray")]),
         );
+
         rules.push(
             is_reply(Rule::any())
                 .has_any_of(Field::Status, ASSURED)
                 .accept(),
         );
         rules.push(is_reply(Rule::any()).goto(COUNT_LOCAL_REPLY));
+
         // A host port on a VIP of this Node leads back into the cluster.
         rules.extend(for_both_families(|rule| {
             rule.iifname(tunnel::NAME)
@@ -208,6 +227,7 @@ impl Plan<'_> {
                 .goto("stray")
         }));
         table.add_chain("verify", Some(Hook::Filter(PostRouting, 110)), rules);
+
         table.add_chain(
             "from-local",
             None,
