@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use holdfast_api::host::HostPort;
 use holdfast_bridge::session::{ExtraOptions, Mode, Unfit};
 use holdfast_listener::bind_tcp;
 use holdfast_raft::{Node, ReadError, StartOptions};
@@ -14,12 +15,14 @@ use holdfast_statemachine::{Action, Command, Source};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 
 use crate::archive::Archiver;
 use crate::bridge::Bridge;
 use crate::config::{Config, Flags, Seed};
 use crate::error::Error;
+use crate::grpc::ServeError;
 use crate::metrics::MetricsServer;
 use crate::security::tls_peer_connector;
 use crate::traces::Exporter;
@@ -55,29 +58,13 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     extra.ignores_cni_bypass = flags.ignores_cni_bypass();
     let allocation_order = flags.parse_allocation_order()?;
     let config = Config::load(flags)?;
-    logging::start(config.log_format, &config.log_level)?;
-    for flag in &config.without_effect {
-        warn!("{flag}");
-    }
-    let traces = config
-        .otlp_endpoint
-        .as_ref()
-        .map(|collector| Exporter::start(collector, &config.node.name));
-    let _traces = traces
-        .transpose()
-        .map_err(|error| Error::Config(format!("otlp-endpoint: {error}")))?;
+    let _traces = start_telemetry(&config)?;
+
     grpc::raise_open_files();
     let mut signals = Signals::listen()?;
-    let listener = bind_tcp(config.listen.as_str())
-        .await
-        .map_err(|error| Error::Replica(format!("listen: {}: {error}", config.listen)))?;
-    let metrics = match &config.metrics_listen {
-        Some(at) => {
-            let bound = bind_tcp(at).await;
-            Some(bound.map_err(|error| Error::Replica(format!("metrics-listen: {at}: {error}")))?)
-        }
-        None => None,
-    };
+    let (listener, metrics) =
+        bind_listeners(&config.listen, config.metrics_listen.as_deref()).await?;
+
     let bridge = match config.kubernetes {
         Some(options) => Some(Bridge::find(options, config.gateway).await?),
         None => None,
@@ -85,6 +72,7 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     let kubernetes = bridge.as_ref().map(Bridge::status);
     let name = config.node.name.clone();
     let mut node_config = config.node;
+
     let tokens = bridge.as_ref().map(Bridge::tokens);
     let node_tokens = bridge
         .as_ref()
@@ -127,6 +115,7 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
         listener,
         stopped,
     ));
+
     let credentials = security
         .as_ref()
         .map(|security| security.credentials.clone());
@@ -151,22 +140,8 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
         .then(|| tokio::spawn(self_repair::run(node.clone(), repair_client).boxed()));
     let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge, extra));
     let seeding = tokio::spawn(seed_when_ready(node.clone(), name, config.seed).boxed());
-    let ended = tokio::select! {
-        name = signals.next() => {
-            info!(signal = name, "stopping");
-            Ok(())
-        }
-        failed = node.fatal() => Err(failed.to_string()),
-        unfit = &mut bridged => Err(match unfit {
-            Ok(unfit) => unfit.to_string(),
-            Err(failed) => failed.to_string(),
-        }),
-        served = &mut serving => Err(match served {
-            Ok(Ok(())) => "the gRPC server exited".to_owned(),
-            Ok(Err(failed)) => failed.to_string(),
-            Err(failed) => failed.to_string(),
-        }),
-    };
+
+    let ended = wait_for_stop(&node, &mut signals, &mut bridged, &mut serving).await;
     seeding.abort();
     bridged.abort();
     observed.abort();
@@ -177,17 +152,82 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
         error!(why, "fatal error; stopping this replica");
         return Err(Error::Replica(why));
     }
+
     // The server stops last: the other replicas must reach this one while it transfers leadership.
-    tokio::select! {
-        () = node.shutdown(Instant::now() + SHUTDOWN_TIMEOUT) => {}
-        why = wait_until_disk_is_stuck(&node) => {
-            return Err(Error::Replica(format!("this replica cannot stop cleanly: {why}")));
-        }
-    }
+    shut_down(&node).await?;
     stop.send_replace(true);
     drop(serving.await);
     info!("stopped");
     Ok(())
+}
+
+/// Starts logging, and the export of traces if that is configured.
+fn start_telemetry(config: &Config) -> Result<Option<Exporter>, Error> {
+    logging::start(config.log_format, &config.log_level)?;
+    for flag in &config.without_effect {
+        warn!("{flag}");
+    }
+
+    let traces = config
+        .otlp_endpoint
+        .as_ref()
+        .map(|collector| Exporter::start(collector, &config.node.name));
+    traces
+        .transpose()
+        .map_err(|error| Error::Config(format!("otlp-endpoint: {error}")))
+}
+
+/// Binds the listeners for gRPC and for metrics.
+async fn bind_listeners(
+    listen: &HostPort,
+    metrics_listen: Option<&str>,
+) -> Result<(TcpListener, Option<TcpListener>), Error> {
+    let listener = bind_tcp(listen.as_str())
+        .await
+        .map_err(|error| Error::Replica(format!("listen: {listen}: {error}")))?;
+    let metrics = match metrics_listen {
+        Some(at) => {
+            let bound = bind_tcp(at).await;
+            Some(bound.map_err(|error| Error::Replica(format!("metrics-listen: {at}: {error}")))?)
+        }
+        None => None,
+    };
+    Ok((listener, metrics))
+}
+
+/// Waits for a signal, or for a fatal error of the replica, the bridge or the gRPC server.
+async fn wait_for_stop(
+    node: &Node,
+    signals: &mut Signals,
+    bridged: &mut JoinHandle<Unfit>,
+    serving: &mut JoinHandle<Result<(), ServeError>>,
+) -> Result<(), String> {
+    tokio::select! {
+        name = signals.next() => {
+            info!(signal = name, "stopping");
+            Ok(())
+        }
+        failed = node.fatal() => Err(failed.to_string()),
+        unfit = bridged => Err(match unfit {
+            Ok(unfit) => unfit.to_string(),
+            Err(failed) => failed.to_string(),
+        }),
+        served = serving => Err(match served {
+            Ok(Ok(())) => "the gRPC server exited".to_owned(),
+            Ok(Err(failed)) => failed.to_string(),
+            Err(failed) => failed.to_string(),
+        }),
+    }
+}
+
+/// Transfers the leadership and stops the replica, unless its disk is stuck.
+async fn shut_down(node: &Node) -> Result<(), Error> {
+    tokio::select! {
+        () = node.shutdown(Instant::now() + SHUTDOWN_TIMEOUT) => Ok(()),
+        why = wait_until_disk_is_stuck(node) => {
+            Err(Error::Replica(format!("this replica cannot stop cleanly: {why}")))
+        }
+    }
 }
 
 async fn wait_until_disk_is_stuck(node: &Node) -> String {

@@ -9,6 +9,7 @@ mod messages;
 mod reimage;
 
 use std::net::IpAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -551,70 +552,13 @@ impl AgentService {
                     }
                     Err(rejection) => Some(rejection),
                 };
-                match refusal {
-                    None => return Ok(is_claimed && facts.vm.is_migration_target()),
-                    Some(Rejection::Detached { .. }) => return Err(AttachError::Detached),
-                    // The bridge may be a moment behind the claim.
-                    Some(Rejection::Unknown { kind, name }) if kind == "IPAMClaim" => {
-                        AttachError::NotYet(format!(
-                            "IPAMClaim {}/{name} has no IP yet: see its status and Events",
-                            pod.namespace
-                        ))
-                    }
-                    // The bridge may be about to move the claim to the IP that the Pod requests.
-                    Some(late @ Rejection::OwnerHolds { .. }) if is_claimed => {
-                        AttachError::NotYet(conflicts::explain_unmoved_claim(&late, &attach))
-                    }
-                    Some(Rejection::InUse { by, pod: user, .. })
-                        if is_claimed
-                            && user.uid == pod.uid
-                            && by.interface != attach.id.interface =>
-                    {
-                        return Err(refused(&conflicts::explain_shared_claim(
-                            &facts.vm.claim.unwrap_or_default(),
-                            &by.interface,
-                        ))
-                        .into());
-                    }
-                    Some(Rejection::OtherPod { pod: other }) if other.name != pod.name => {
-                        AttachError::NotYet(format!(
-                            "Pod {} has the same identity and still holds its IPs",
-                            other.name
-                        ))
-                    }
-                    Some(passing) if is_transient(&passing) => {
-                        AttachError::NotYet(passing.to_string())
-                    }
-                    // A restored ledger has sandboxes that ended long ago. An agent reports their
-                    // ends once it has the list, and after its running sandboxes, so waiting here
-                    // for its own would be in vain.
-                    Some(Rejection::InUse { address, by, .. })
-                        if in_use
-                            && (by.node == call.agent.node
-                                || self.last_seen.is_early_in_term(
-                                    call.term,
-                                    self.heartbeat_timeout(),
-                                    Instant::now(),
-                                )) =>
-                    {
-                        let why = format!(
-                            "{address} is still attached to an earlier sandbox on Node {}",
-                            by.node
-                        );
-                        return Err(AttachError::NotYet(why));
-                    }
-                    // The previous Pod's DEL, or a pool that was made with the Pod, may be a moment
-                    // late.
-                    Some(late @ (Rejection::InUse { .. } | Rejection::Unknown { .. })) => {
-                        rejection_status(&late).into()
-                    }
-                    Some(rejection) => {
-                        return Err(self
-                            .node
-                            .read(|ledger| conflicts::explain_rejection(ledger, &rejection))
-                            .map_or_else(|| rejection_status(&rejection), |advice| refused(&advice))
-                            .into());
-                    }
+                let Some(rejection) = refusal else {
+                    return Ok(is_claimed && facts.vm.is_migration_target());
+                };
+                match self.classify_rejection(call, &attach, &facts, rejection, is_claimed, in_use)
+                {
+                    ControlFlow::Continue(unattached) => unattached,
+                    ControlFlow::Break(error) => return Err(error),
                 }
             };
 
@@ -628,6 +572,83 @@ impl AgentService {
                 return Err(unattached);
             }
         }
+    }
+
+    /// The error for a rejected attachment. With `Continue`, it is worth waiting for the ledger to
+    /// change. `is_claimed` means that the command was an `AttachClaim`.
+    fn classify_rejection(
+        &self,
+        call: &AgentCall,
+        attach: &Attach,
+        facts: &PodFacts,
+        rejection: Rejection,
+        is_claimed: bool,
+        in_use: bool,
+    ) -> ControlFlow<AttachError, AttachError> {
+        let pod = &attach.pod;
+        let unattached = match rejection {
+            Rejection::Detached { .. } => return ControlFlow::Break(AttachError::Detached),
+            // The bridge may be a moment behind the claim.
+            Rejection::Unknown { kind, name } if kind == "IPAMClaim" => {
+                AttachError::NotYet(format!(
+                    "IPAMClaim {}/{name} has no IP yet: see its status and Events",
+                    pod.namespace
+                ))
+            }
+            // The bridge may be about to move the claim to the IP that the Pod requests.
+            late @ Rejection::OwnerHolds { .. } if is_claimed => {
+                AttachError::NotYet(conflicts::explain_unmoved_claim(&late, attach))
+            }
+            Rejection::InUse { by, pod: user, .. }
+                if is_claimed && user.uid == pod.uid && by.interface != attach.id.interface =>
+            {
+                return ControlFlow::Break(
+                    refused(&conflicts::explain_shared_claim(
+                        &facts.vm.claim.clone().unwrap_or_default(),
+                        &by.interface,
+                    ))
+                    .into(),
+                );
+            }
+            Rejection::OtherPod { pod: other } if other.name != pod.name => {
+                AttachError::NotYet(format!(
+                    "Pod {} has the same identity and still holds its IPs",
+                    other.name
+                ))
+            }
+            passing if is_transient(&passing) => AttachError::NotYet(passing.to_string()),
+            // A restored ledger has sandboxes that ended long ago. An agent reports their ends once
+            // it has the list, and after its running sandboxes, so waiting here for its own would
+            // be in vain.
+            Rejection::InUse { address, by, .. }
+                if in_use
+                    && (by.node == call.agent.node
+                        || self.last_seen.is_early_in_term(
+                            call.term,
+                            self.heartbeat_timeout(),
+                            Instant::now(),
+                        )) =>
+            {
+                let why = format!(
+                    "{address} is still attached to an earlier sandbox on Node {}",
+                    by.node
+                );
+                return ControlFlow::Break(AttachError::NotYet(why));
+            }
+            // The previous Pod's DEL, or a pool that was made with the Pod, may be a moment late.
+            late @ (Rejection::InUse { .. } | Rejection::Unknown { .. }) => {
+                rejection_status(&late).into()
+            }
+            rejection => {
+                return ControlFlow::Break(
+                    self.node
+                        .read(|ledger| conflicts::explain_rejection(ledger, &rejection))
+                        .map_or_else(|| rejection_status(&rejection), |advice| refused(&advice))
+                        .into(),
+                );
+            }
+        };
+        ControlFlow::Continue(unattached)
     }
 }
 
