@@ -456,6 +456,7 @@ fn many_deadlines() {
 
 /// Single commands that concern many objects: a pool is deleted, a pool gets another selector, or
 /// much is observed.
+#[expect(clippy::too_many_lines, reason = "one scenario with its setup")]
 fn many_of_one_pool() {
     let mut bench = Bench::new();
     let external = PutPool {

@@ -464,6 +464,7 @@ fn large(dir: &Path) -> Granting {
 }
 
 /// One entry for each kind of command, in this order, again and again.
+#[expect(clippy::too_many_lines, reason = "a table of commands")]
 fn kinds(round: u64) -> Vec<(&'static str, Vec<Action>)> {
     let egress = |n: u64| format!("egress-{n}").into();
     let node = |n: u64| format!("node-{n}").into();

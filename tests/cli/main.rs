@@ -1,5 +1,7 @@
 //! The `holdfast` binary as its users run it, with real processes on loopback.
 
+#![allow(clippy::too_many_lines, reason = "a test reads best in one piece")]
+
 mod apply;
 mod apply_to_kubernetes;
 mod backups;

@@ -63,6 +63,7 @@ fn join_problems(problems: impl IntoIterator<Item: ToString>) -> String {
         .join("; ")
 }
 
+#[expect(clippy::too_many_lines, reason = "a table of parsers")]
 fn all_parsers() -> Vec<(String, AddressParser)> {
     use v1::command::Action as Kind;
     vec![

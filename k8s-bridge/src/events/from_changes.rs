@@ -95,6 +95,7 @@ impl Changes {
         self.egresses.entry(name.clone()).or_default()
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm for each event")]
     fn add(&mut self, event: &statemachine::Event) {
         use statemachine::Event;
         match event {

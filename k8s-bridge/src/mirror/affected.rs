@@ -345,6 +345,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::too_many_lines, reason = "a table of cases")]
     fn a_change_affects_the_objects_that_show_it() {
         let pool = |kind, name: &str| PoolId {
             kind,

@@ -507,6 +507,7 @@ fn is_exempt(plan: &Plan, connection: &Connection) -> bool {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn a_connection_survives_only_if_its_server_sees_the_same_source() {
     let [pod, ours, other, node] = [1, 2, 3, 4].map(|last| IpAddr::from([10, 0, 0, last]));
     let uid = Some("u".to_owned());

@@ -137,6 +137,7 @@ fn fill_decline_event(
 }
 
 /// Sets the fields of an event, and returns its name.
+#[expect(clippy::too_many_lines, reason = "one arm for each event")]
 fn fill_event(it: &mut v1::Change, event: &Event) -> &'static str {
     match event {
         Event::Put(object) => {
@@ -339,6 +340,7 @@ fn describe_named_addresses(user: &AddressUser, addresses: &[IpAddr]) -> String 
     )
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each event")]
 fn describe_event(event: &Event) -> String {
     match event {
         Event::Put(object) => format!("{} declared", format_object(object, None)),

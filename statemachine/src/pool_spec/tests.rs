@@ -54,6 +54,7 @@ fn refusal(put: &PutPool) -> (String, String, String) {
 
 /// R2.1 to R2.10, R2.12
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn usable_addresses() {
     let table: &[(PoolKind, &str, &[&str], &[&str])] = &[
         // The documented cases.
@@ -260,6 +261,7 @@ fn usable_addresses() {
 
 /// R17.3 to R17.6
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn usable_addresses_in_antrea_mode() {
     let table: &[(PoolKind, &str, &[&str], &[&str])] = &[
         // The documented cases are the same.

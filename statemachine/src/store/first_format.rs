@@ -247,6 +247,7 @@ fn put_format_1_row(
     Ok(())
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each kind of row")]
 fn convert_rows(old: &Rows) -> Result<Rows, StoreError> {
     let mut new = Rows::new();
     // For each range: its pool and that pool's cool-down. Pools precede cooling addresses in the

@@ -1,5 +1,7 @@
 //! Tests of the translation of manifests into ledger commands.
 
+#![allow(clippy::too_many_lines, reason = "a test reads best in one piece")]
+
 mod commands;
 mod egress;
 mod examples;

@@ -8,6 +8,7 @@ use crate::egress::checks::{Forwarding, Settings};
 use crate::egress::desired_state::Pool;
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn a_pool_is_unserved_if_its_traffic_would_not_pass() {
     for (address, gateway, setting, expected) in [
         ("10.88.200.1", None, ("ipv4/conf/all/rp_filter", 1), None),

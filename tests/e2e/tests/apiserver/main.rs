@@ -1,5 +1,7 @@
 //! Three replicas on a real Kubernetes API server, and what `deploy/` applies to it.
 
+#![allow(clippy::too_many_lines, reason = "a test reads best in one piece")]
+
 mod adopted;
 mod alerts;
 mod antrea;

@@ -4,6 +4,8 @@
 //! The cases assert the order of events. They assert a time only if the manual promises it, and
 //! then with slack.
 
+#![allow(clippy::too_many_lines, reason = "a test reads best in one piece")]
+
 mod addresses;
 mod bgp;
 mod busy_pods;

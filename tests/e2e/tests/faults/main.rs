@@ -3,6 +3,8 @@
 //! `HOLDFAST_SEED=n` repeats the random choices of a run that printed `n`. It does not repeat the
 //! machine's timing.
 
+#![allow(clippy::too_many_lines, reason = "a test reads best in one piece")]
+
 mod address_model;
 mod archive;
 mod bad_input;

@@ -1,5 +1,7 @@
 //! Holdfast on real Nodes, each with a kubelet, containerd and a disk of its own.
 
+#![allow(clippy::too_many_lines, reason = "a test reads best in one piece")]
+
 mod cni;
 mod deployment;
 mod egress;
