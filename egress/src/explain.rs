@@ -403,6 +403,7 @@ impl Explainer<'_> {
             IpAddr::V4(to) => to.is_link_local() || to >= Ipv4Addr::new(224, 0, 0, 0),
             IpAddr::V6(to) => to.is_unicast_link_local() || to.is_multicast(),
         };
+
         let within = |networks: &[IpNet]| {
             networks
                 .iter()
@@ -421,6 +422,7 @@ impl Explainer<'_> {
             .health
             .latest_report(node)
             .is_some_and(|report| report.bridged_pods.contains(&pod.to_string()));
+
         let reasons = [
             is_on_link.then(|| "a link-local, multicast or broadcast address".to_owned()),
             within(&self.cluster.services)
@@ -450,6 +452,7 @@ impl Explainer<'_> {
                 .filter(|_| is_bridged)
                 .map(|lan| format!("in {lan}, the LAN that the Pod is bridged to")),
         ];
+
         reasons
             .into_iter()
             .flatten()

@@ -67,6 +67,7 @@ impl RequiredFeatures {
         let Some(feature) = self.0.get(&pool.name) else {
             return BTreeSet::new();
         };
+
         // Only one Node may have reported the pool as routed. That must not move an IP off a Node
         // where it works.
         let of_pool = placements
@@ -84,6 +85,7 @@ impl RequiredFeatures {
                 _ => None,
             })
             .collect();
+
         let is_unsupported = |node: &Name| {
             // Between two streams the agent's release is unknown, so an exclusion lasts until a
             // newer agent reports.
@@ -97,6 +99,7 @@ impl RequiredFeatures {
             (agents.get(node).is_some_and(|it| feature.is_missing_in(it)) && !hosts.contains(node))
                 || stays()
         };
+
         let unsupported = placements
             .nodes
             .iter()

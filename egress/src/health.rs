@@ -75,6 +75,7 @@ impl Health {
             .as_ref()
             .filter(|it| now < it.expires)
             .map_or(now, |it| it.steady_since);
+
         let lan_pools = before.as_ref().map_or(&[][..], |it| &it.health.lan_pools);
         if lan_pools != health.lan_pools {
             self.on_lan
@@ -87,6 +88,7 @@ impl Health {
             }
             self.on_lan.retain(|_, lan| !lan.nodes.is_empty());
         }
+
         let since = |peer: &String| {
             before
                 .as_ref()
@@ -99,6 +101,7 @@ impl Health {
             .iter()
             .map(|peer| (peer.clone(), since(peer)))
             .collect();
+
         let gateway_since = health.gateway_faults.iter().map(|(pool, fault)| {
             let since = before
                 .as_ref()
@@ -106,6 +109,7 @@ impl Health {
             (pool.clone(), since.unwrap_or(now))
         });
         let gateway_since = gateway_since.collect();
+
         let has_changed = before.is_none_or(|it| it.health != health);
         self.reports.insert(
             node.clone(),

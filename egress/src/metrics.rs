@@ -70,6 +70,7 @@ impl Metrics {
             "Agent leases granted or renewed by this replica",
             self.renewals.clone(),
         );
+
         let help = "Duration of each step of an egress IP move: release by the old Node, takeover by the new Node";
         registry.register_with_unit(
             "gateway_move_duration",
@@ -83,6 +84,7 @@ impl Metrics {
             help,
             self.discarded_connections.clone(),
         );
+
         registry.register(
             "gateway_bgp_peers",
             "BGP sessions of all agents by state",

@@ -111,6 +111,7 @@ impl RoutedPod {
             }
             way
         };
+
         let by_destination =
             self.selection
                 .by_destination
@@ -128,6 +129,7 @@ impl RoutedPod {
             shared_block,
             ..
         } = way(self.selection.egress.as_ref());
+
         v1::PodRoute {
             address: address.to_string(),
             pod_uid: self.selection.uid.to_string(),

@@ -320,6 +320,7 @@ async fn seed_settings(node: Node, seed: Seed) {
             ) {
                 return;
             }
+
             let command = Command {
                 source: Source::Api,
                 only_in_term: None,
@@ -333,6 +334,7 @@ async fn seed_settings(node: Node, seed: Seed) {
                 Err(failed) => warn!(%failed, "failed to apply the initial settings; retrying"),
             }
         }
+
         let gone = tokio::select! {
             changed = revision.changed() => changed.is_err(),
             changed = leadership.changed() => changed.is_err(),
@@ -341,6 +343,7 @@ async fn seed_settings(node: Node, seed: Seed) {
             return;
         }
     }
+
     let settings = node.read(|ledger| ledger.tables().settings().clone());
     if differs_from_seed(&settings, seed) {
         warn!(

@@ -299,6 +299,7 @@ fn parse_ranges(specs: &[RangeSpec]) -> Result<Vec<ParsedRange>, Rejection> {
     if specs.is_empty() {
         return Err(malformed("spec.ipRanges", "[]", "at least one range"));
     }
+
     let mut parsed = Vec::with_capacity(specs.len());
     for (index, spec) in specs.iter().enumerate() {
         parsed.push(match spec {
@@ -321,6 +322,7 @@ fn parse_ranges(specs: &[RangeSpec]) -> Result<Vec<ParsedRange>, Rejection> {
             }
         });
     }
+
     let end = |index: usize| format!("spec.ipRanges[{index}].end");
     for (index, &(first, last, _)) in parsed.iter().enumerate() {
         if Family::of(first) != Family::of(last) {
@@ -331,6 +333,7 @@ fn parse_ranges(specs: &[RangeSpec]) -> Result<Vec<ParsedRange>, Rejection> {
             return Err(malformed(end(index), last.to_string(), allowed));
         }
     }
+
     let mut items = Vec::with_capacity(parsed.len());
     for (index, (first, last, prefix_length)) in parsed.into_iter().enumerate() {
         let Some(whole) = Range::new(first, last) else {

@@ -28,6 +28,7 @@ impl Client {
                 clusters.entry(id.clone()).or_default().push(*at);
             }
         }
+
         if clusters.len() > 1 {
             let names = |all: Vec<usize>| {
                 all.into_iter()
@@ -40,6 +41,7 @@ impl Client {
                 .collect();
             return Err(ClientError::SeveralClusters { clusters });
         }
+
         let is_any_silent = self.endpoints.len() > 1 && answers.len() < self.endpoints.len();
         let is_any_rejected = answers
             .values()
@@ -65,6 +67,7 @@ impl Client {
                 tried: tried.collect(),
             });
         };
+
         let cluster = clusters.pop_first();
         self.preferred.store(
             cluster.as_ref().map_or(answered, |(_, all)| all[0]),

@@ -95,12 +95,14 @@ impl Pem {
                 why,
             })?;
         }
+
         // During a rotation the old CA may expire while its successor is valid, so the latest
         // expiry counts.
         let mut expires = expiry_times(&authorities.path, &trusted)?.into_iter().max();
         let mut path = authorities.path;
         let mut contents = vec![authorities.text];
         let mut pair = None;
+
         if let Some((certificate, key)) = own {
             let chain = parse_certificates(&certificate)?;
             let wrong = |error: pem::Error| {
@@ -119,6 +121,7 @@ impl Pem {
             contents.extend([certificate.text, key.text]);
             pair = Some((chain, private));
         }
+
         let expires = expires.expect("there is a certificate, or reading failed");
         Ok(Pem {
             path,

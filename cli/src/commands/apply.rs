@@ -114,6 +114,7 @@ async fn prune(
     let mut left = before.objects_to_prune(source, plan);
     let mut unchanged_since = before.revision;
     let mut results = Vec::new();
+
     for sweep in 1..=PRUNE_ATTEMPTS {
         let one = |(object, uid): &(ObjectId, Name)| {
             let gone = Gone {
@@ -126,6 +127,7 @@ async fn prune(
         let swept = target
             .declare(source, &left.iter().map(one).collect::<Vec<_>>())
             .await?;
+
         let left_alone =
             |result: &v1::CommandResult| result.notes.iter().any(|note| note.code == "LeftAlone");
         let (again, done): (Vec<_>, Vec<_>) = left
@@ -136,6 +138,7 @@ async fn prune(
         if again.is_empty() {
             break;
         }
+
         // Applying the plan may have moved an Egress or granted a reservation its addresses.
         // Neither is a new declaration, so those objects are tried again.
         let now = Declared::read(target).await?;

@@ -370,6 +370,7 @@ pub async fn run(arguments: &ClientArguments, args: ExplainArgs) -> Result<(), F
                 "--to {to} is not allowed with the kind {word:?}: only with pod"
             )));
         }
+
         // As in kubectl, the namespace is ignored for cluster-scoped kinds.
         let namespace = args.namespace.as_deref().filter(|_| {
             ["", POD, "StatefulSet", "IPAMClaim"].contains(&kind) && parse_address(what).is_err()
@@ -383,6 +384,7 @@ pub async fn run(arguments: &ClientArguments, args: ExplainArgs) -> Result<(), F
         )
         .await
     };
+
     let what = match args.what.as_slice() {
         [word, what] => return explain(word, what).await,
         what => &what[0],
@@ -393,6 +395,7 @@ pub async fn run(arguments: &ClientArguments, args: ExplainArgs) -> Result<(), F
     else {
         return explain("", what).await;
     };
+
     // A namespace may be named like a kind, so NAMESPACE/NAME is tried before KIND/NAME.
     if args.namespace.is_none() {
         match explain("", what).await {

@@ -237,6 +237,7 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
         at,
     };
     let answer = arguments.client().await?.history(request).await?;
+
     let header = answer.header.unwrap_or_default();
     let truncated = !answer.next_page_token.is_empty();
     if args.at.is_some() && answer.coverage.is_none() {
@@ -246,6 +247,7 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
         )));
     }
     args.reading.print_staleness(&header);
+
     if !arguments.is_table_output() {
         let items = Items::new(&header, &answer.items);
         let coverage = answer.coverage.as_ref().map(Json::from_message);
@@ -258,6 +260,7 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
             },
         );
     }
+
     let gaps = answer
         .coverage
         .as_ref()
@@ -265,6 +268,7 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
     if !answer.items.is_empty() || !gaps.is_empty() {
         output::print_lines(history_table(&answer.items, gaps))?;
     }
+
     let covered = answer.coverage.as_ref().and_then(find_covered_time);
     match covered {
         _ if !answer.items.is_empty() => {}

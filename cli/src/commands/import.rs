@@ -87,6 +87,7 @@ pub async fn run(args: ImportArgs) -> Result<(), Failure> {
     let mut plan = Box::pin(import::plan(&client, &request))
         .await
         .map_err(Failure::Refused)?;
+
     plan.warnings
         .iter()
         .for_each(|warning| output::eprint_line(format_args!("warning: {warning}")));
@@ -96,11 +97,13 @@ pub async fn run(args: ImportArgs) -> Result<(), Failure> {
             "--apply waits for {pods} without an IP yet, such as {first}"
         ));
     }
+
     if args.apply && plan.conflicts.is_empty() {
         plan = Box::pin(import::apply(&client, &request, &plan))
             .await
             .map_err(Failure::Refused)?;
     }
+
     if args.output == Format::Table {
         print_plan(&plan)
     } else {
@@ -112,6 +115,7 @@ pub async fn run(args: ImportArgs) -> Result<(), Failure> {
             "{conflicts}; nothing was changed"
         )));
     }
+
     let held = counted(plan.holders.len() as u64, "IP", "IPs");
     output::eprint_line(match (args.apply, &request.network) {
         (false, _) => "nothing was changed: pass --apply to carry out this plan".to_owned(),

@@ -34,6 +34,7 @@ pub fn print_bridge_status(it: &v1::KubernetesStatus, replica: &str) -> Result<(
         }
         return print_skipped(it);
     }
+
     match &it.unfit {
         Some(unfit) => {
             let since = format_args!(
@@ -47,6 +48,7 @@ pub fn print_bridge_status(it: &v1::KubernetesStatus, replica: &str) -> Result<(
         }
         None => print_progress(it, replica)?,
     }
+
     if let Some(error) = &it.last_error {
         print_line(format_args!("  last error, at {}: {}", error.at, error.why))?;
     }
@@ -57,12 +59,14 @@ pub fn print_bridge_status(it: &v1::KubernetesStatus, replica: &str) -> Result<(
         ))?;
     }
     print_omitted_count(it.failures_total, it.failures.len(), "failed writes")?;
+
     if let Some(down) = format_failed_watches(&it.watches) {
         print_line(format_args!("  watch down: {down}"))?;
     }
     if let Some(why) = &it.reservations_not_shown {
         print_line(format_args!("  Reservation objects unavailable: {why}"))?;
     }
+
     for refused in &it.refused {
         print_line(format_args!(
             "  refused: {}: {}",

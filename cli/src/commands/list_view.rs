@@ -135,6 +135,7 @@ pub async fn print_and_watch<T: ListView>(
     if !options.watch {
         return Ok(());
     }
+
     output::exit_on_closed_stdout();
     let mut previous = index_by_id(&items);
     let mut seen = header.revision;
@@ -142,6 +143,7 @@ pub async fn print_and_watch<T: ListView>(
         after_revision: Some(seen),
         ..v1::WatchRequest::default()
     });
+
     loop {
         match T::REFRESH {
             Some(period) => tokio::time::sleep(period).await,

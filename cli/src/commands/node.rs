@@ -261,6 +261,7 @@ impl ListView for NodeWithSession {
             bgp_peers,
             ..
         } = self.session.clone().unwrap_or_else(unknown);
+
         let left = Duration::from_millis(lease_left_ms);
         let lease = if left.is_zero() {
             String::new()
@@ -272,6 +273,7 @@ impl ListView for NodeWithSession {
             .as_ref()
             .map_or(UNKNOWN, |_| if witness { "yes" } else { "no" })
             .to_owned();
+
         let established = bgp_peers
             .iter()
             .filter(|peer| peer.state == "Established")
@@ -281,6 +283,7 @@ impl ListView for NodeWithSession {
         } else {
             format!("{established}/{}", bgp_peers.len())
         };
+
         let cells = [
             state,
             lease,

@@ -76,6 +76,7 @@ pub fn format_pod_egress(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
         "It is scheduled to Node {}. {}",
         egress.node, egress.selection
     )];
+
     let has_destinations = egress.paths.iter().any(|it| !it.destinations.is_empty());
     for path in &egress.paths {
         let destination = to.map(|to| format!(" to {to}")).unwrap_or_default();
@@ -83,6 +84,7 @@ pub fn format_pod_egress(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
             "From {}{destination}: {}",
             path.pod_address, path.verdict
         ));
+
         let name = if has_destinations {
             path.egress.as_str()
         } else {
@@ -115,6 +117,7 @@ pub fn format_pod_egress(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
         let known = fields.into_iter().filter(|(_, value)| !value.is_empty());
         lines.extend(known.map(|(label, value)| format!("  {label:<15}{value}")));
     }
+
     if egress.paths.is_empty() && !egress.egress.is_empty() {
         lines.push(match to {
             Some(to) => format!("It has no IP address from which to reach {to}."),

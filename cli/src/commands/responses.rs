@@ -128,6 +128,7 @@ impl<T: Message + Name> Responses<T> {
             #[serde(flatten)]
             fields: Json,
         }
+
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
         struct Whole<'a> {
@@ -138,6 +139,7 @@ impl<T: Message + Name> Responses<T> {
             #[serde(skip_serializing_if = "Option::is_none")]
             failing_floating_ips: Option<&'a [Json]>,
         }
+
         if !arguments.is_table_output() {
             let items = self
                 .answered
@@ -155,11 +157,13 @@ impl<T: Message + Name> Responses<T> {
             };
             return output::print_value(arguments.output, &whole);
         }
+
         let mut table = Table::new(headers);
         self.answered
             .iter()
             .for_each(|(endpoint, answer)| table.push(line(endpoint, answer)));
         output::print_lines(table)?;
+
         for UnreachableEndpoint { endpoint, why } in &self.unreachable {
             output::eprint_line(format_args!("{endpoint} is unreachable: {why}"));
         }

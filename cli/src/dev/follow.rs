@@ -90,6 +90,7 @@ impl Applier {
         let mut results = target.declare(&self.source, &new).await?;
 
         self.await_writes().await?;
+
         let gone = self
             .node
             .read(|ledger| translate::gone(ledger.tables(), &self.source, &plan.declared));
@@ -117,6 +118,7 @@ impl Applier {
             .iter()
             .map(|result| input.format_rejection(result))
             .collect();
+
         Ok(Outcome {
             objects: plan.declared.len(),
             refused,

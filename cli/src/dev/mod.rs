@@ -171,6 +171,7 @@ impl DevRun {
             self.set_policy(args.policy.as_deref()).await?;
             return self.follow_kubernetes(addresses).await;
         }
+
         // Watching starts before the files are read: no write in between is missed.
         let files = if args.once {
             None
@@ -179,6 +180,7 @@ impl DevRun {
         };
         self.set_policy(args.policy.as_deref()).await?;
         let applied = self.applied.apply(input).await?;
+
         let revision = if args.output == Format::Table {
             print_lines(format_args!(
                 "{} applied to three replicas\n",
@@ -197,6 +199,7 @@ impl DevRun {
             )?;
             0
         };
+
         let refused = Failure::Refusals(applied.refused.clone());
         match files {
             None if applied.refused.is_empty() => Ok(()),

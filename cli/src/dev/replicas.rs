@@ -52,6 +52,7 @@ impl Replicas {
             let root = directory.path().to_owned();
             (Some(directory), root)
         };
+
         let (listeners, addresses) = bind_listeners(&root, requested).await?;
         let (stop, _) = watch::channel(false);
         let mut replicas = Replicas {
@@ -62,6 +63,7 @@ impl Replicas {
             directory,
             bridges: JoinSet::new(),
         };
+
         for (name, listener) in NAMES.iter().zip(listeners) {
             let bridge = match kubernetes {
                 Some(options) => Some(Bridge::find(options.clone(), None).await?),
@@ -71,10 +73,12 @@ impl Replicas {
                 .start_replica(name, &root, listener, bridge)
                 .await?;
         }
+
         let deadline = Instant::now() + READY_TIMEOUT;
         for ready in join_all(replicas.nodes.iter().map(|node| node.ready(deadline))).await {
             ready.map_err(|error| Failure::Replica(error.to_string()))?;
         }
+
         // A new cluster raises its version. If that comes first, the same manifests always get the
         // same revisions.
         for node in &replicas.nodes {
@@ -167,6 +171,7 @@ async fn bind_listeners(
 ) -> Result<(Vec<TcpListener>, Vec<String>), Failure> {
     let file: PathBuf = root.join(ADDRESSES_FILE);
     let requested: Vec<&str> = requested.iter().map(HostPort::as_str).collect();
+
     if let Ok(text) = std::fs::read_to_string(&file) {
         let addresses: Vec<String> = text.lines().map(str::to_owned).collect();
         if addresses.len() != NAMES.len() {
@@ -190,6 +195,7 @@ async fn bind_listeners(
         })?;
         return Ok((listeners, addresses));
     }
+
     let listeners = if requested.is_empty() {
         match bind_all(&DEFAULT_ENDPOINTS).await {
             Ok(listeners) => listeners,
@@ -201,6 +207,7 @@ async fn bind_listeners(
         let refused = |(address, error)| Failure::Replica(format!("--listen {address}: {error}"));
         bind_all(&requested).await.map_err(refused)?
     };
+
     let addresses = listeners
         .iter()
         .map(|listener| listener.local_addr().map(|address| address.to_string()));

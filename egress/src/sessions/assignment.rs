@@ -532,6 +532,7 @@ impl Sessions {
             .first()
             .map(|(node, _)| *node)
             .ok_or(StaticOwnerError::Absent { address })?;
+
         owners.retain(|(node, _)| {
             placements
                 .nodes
@@ -549,6 +550,7 @@ impl Sessions {
             Owner::Any if !owners.iter().any(|(_, agent)| hosts(agent)) => {}
             Owner::Any | Owner::Unknown => owners.retain(|(_, agent)| hosts(agent)),
         }
+
         match (&owners[..], owner) {
             ([only], _) => Ok(*only),
             ([(one, _), (other, _), ..], _) => Err(StaticOwnerError::Ambiguous {

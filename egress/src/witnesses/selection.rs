@@ -111,6 +111,7 @@ impl WitnessSets {
     ) -> Vec<Witness> {
         let present = self.sets.last().into_iter().flat_map(|set| &set.members);
         let mut members: Vec<_> = present.filter(|it| serves(it)).cloned().collect();
+
         let zone = |it: &Witness| {
             placements
                 .nodes
@@ -131,6 +132,7 @@ impl WitnessSets {
                     boot,
                 })
             });
+
             let rank = |it: &Witness| {
                 (
                     members
@@ -145,6 +147,7 @@ impl WitnessSets {
             };
             members.push(next);
         }
+
         if members.len() < MEMBERS_MIN {
             Vec::new()
         } else {

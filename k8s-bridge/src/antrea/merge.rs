@@ -42,6 +42,7 @@ pub fn merge_entries(
     if released.is_empty() && sets.is_empty() {
         return Merged::default();
     }
+
     let mut status = if status.is_object() {
         status.clone()
     } else {
@@ -58,6 +59,7 @@ pub fn merge_entries(
             !released.contains(&(at - 1))
         });
     }
+
     let mut merged = Merged::default();
     let mut bytes = json_bytes(&status);
     let mut order: Vec<_> = sets.into_iter().collect();
@@ -72,6 +74,7 @@ pub fn merge_entries(
         bytes += more;
         merged.added.extend(missing);
     }
+
     merged.added.sort_by_key(|one| one.address);
     if let Some(list) = status["ipAddresses"].as_array_mut() {
         list.extend(merged.added.iter().map(|one| one.entry.clone()));

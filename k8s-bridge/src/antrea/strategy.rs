@@ -204,6 +204,7 @@ fn report_unlisted(
         .into_iter()
         .map(|(id, unlisted)| (id, lack(unlisted)))
         .collect();
+
     for Change { id, before, now } in context
         .feedback
         .unlisted
@@ -214,6 +215,7 @@ fn report_unlisted(
         if before == now {
             continue;
         }
+
         let (reason, note) = match now {
             Some(why) => (EventReason::Waiting, format!("waiting: {why}")),
             None => (
@@ -231,6 +233,7 @@ fn report_unlisted(
                 state.refused.insert(key.clone(), note.clone());
             }
         });
+
         let uid = context.objects.cache.uid(&key).unwrap_or_default();
         // Each new leader finds this again.
         context

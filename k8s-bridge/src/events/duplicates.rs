@@ -57,6 +57,7 @@ impl DuplicateMonitor {
                 (it, due)
             };
             since = self.find_duplicates().map(with_time).collect();
+
             let mut by_pool = BTreeMap::new();
             let mut count = 0;
             for ((address, scope, pods), since) in since.iter().filter(|(_, since)| **since <= now)
@@ -80,6 +81,7 @@ impl DuplicateMonitor {
                         .recorder
                         .record(event.into_repetition(reminder));
                 }
+
                 if let Scope::Pool(name) = scope {
                     by_pool
                         .entry(Key::cluster(Kind::IpPool, name.clone()))
@@ -87,6 +89,7 @@ impl DuplicateMonitor {
                 }
                 count += 1;
             }
+
             self.feedback
                 .report
                 .change(|state| state.duplicate_addresses = count);

@@ -281,6 +281,7 @@ fn push_set_events(about: &Key, set: SetChanges, events: &mut Vec<Event>) {
         is_met,
     } = set;
     let mut add = |reason, note| events.push(Event::new(about.clone(), "".into(), reason, note));
+
     let moved = !superseded.is_empty() || !regained.is_empty();
     let now = [granted, regained].concat();
     if moved && !now.is_empty() {
@@ -302,6 +303,7 @@ fn push_set_events(about: &Key, set: SetChanges, events: &mut Vec<Event>) {
             format!("reserved {}", format_blocks(now)),
         );
     }
+
     if !released.is_empty() {
         add(
             EventReason::Released,

@@ -179,6 +179,7 @@ impl Writer {
             field_manager: Some(FIELD_MANAGER.to_owned()),
             ..PostParams::default()
         };
+
         for attempt in 0..ATTEMPTS {
             wait_for_rate_limit(&self.rate_limit).await;
             match timeout(EVENT_TIMEOUT, events.create(&params, &event)).await {
@@ -218,6 +219,7 @@ impl Writer {
                 Ok(Err(error)) => debug!(%error, "failed to create an Event; retrying"),
                 Err(_) => debug!("timed out creating an Event; retrying"),
             }
+
             sleep(Duration::from_millis(500) * 2_u32.pow(attempt)).await;
         }
         false

@@ -82,6 +82,7 @@ pub fn wanted_status(
         },
         _ => None,
     };
+
     let Some(mut refusal) = feedback.refusal(key) else {
         return from_rows;
     };

@@ -158,6 +158,7 @@ fn find_partly_previewed(
                     .collect();
             }
         };
+
     // The ledger looks at every reservation that names the pool, which counts against the bound.
     let naming: Vec<StatefulSetId> = ledger.naming(pool).cloned().collect();
     let replicas = |id: &StatefulSetId| {
@@ -174,6 +175,7 @@ fn find_partly_previewed(
         .filter_map(replicas)
         .map(|replicas| 1 + replicas as usize / 32)
         .sum();
+
     let is_whole = !ledger.tables().pool_works().contains_key(pool)
         && changes.len() + looks < ledger.tables().settings().entry_changes as usize;
     if changes.is_empty() || is_whole {

@@ -51,6 +51,7 @@ impl Reconciler {
                         .is_none_or(|version| version != live.resource_version);
                     self.report_policy_problems(key, live, gateway.as_deref(), is_changed);
                 }
+
                 for deleted in versions.keys() {
                     self.feedback.forget_object(deleted);
                 }
@@ -58,6 +59,7 @@ impl Reconciler {
                     .iter()
                     .map(|(key, live)| (key.clone(), live.resource_version.clone()))
                     .collect();
+
                 let naming = self
                     .list_naming_objects()
                     .into_iter()
@@ -72,6 +74,7 @@ impl Reconciler {
                         .await;
                 }
             }
+
             if timeout(RESYNC_INTERVAL, self.queues.cilium.notified())
                 .await
                 .is_err()

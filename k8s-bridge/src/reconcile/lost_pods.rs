@@ -77,6 +77,7 @@ impl Reconciler {
             }
             return Ok(unrecorded);
         }
+
         let mut unrecorded = BTreeSet::new();
         let mut news = Vec::new();
         for lose in lost.into_iter().map(Action::LosePod) {
@@ -84,6 +85,7 @@ impl Reconciler {
                 news.push(lose);
             }
         }
+
         for entry in news.chunks(ENTRY_MAX) {
             let keys = entry.iter().filter_map(lost_pod_key);
             match self.ledger.propose(entry.to_vec()).await {
@@ -114,6 +116,7 @@ impl Reconciler {
                 }
             }
         }
+
         for key in &unrecorded {
             self.queues.reconcile.retry(key.clone());
         }

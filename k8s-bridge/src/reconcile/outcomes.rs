@@ -221,6 +221,7 @@ impl Reconciler {
         if pod.status.phase.as_deref() != Some("Running") || pod.status.pod_ips.is_empty() {
             return;
         }
+
         let reserved = self.ledger.read(|ledger| {
             let floating = ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid);
             let mut all = ledger.addresses_of_pod(&key.namespace, &key.name, &live.uid);
@@ -232,6 +233,7 @@ impl Reconciler {
             .into_iter()
             .map(|shown| shown.address)
             .collect();
+
         // The status shows only the first interface of a Pod.
         let is_attached = |address: &IpAddr| {
             self.ledger.read(|ledger| {
@@ -244,6 +246,7 @@ impl Reconciler {
             .into_iter()
             .filter(|address| !used.contains(address))
             .partition(is_attached);
+
         if !unused.is_empty() {
             let unused: Vec<String> = unused.iter().map(ToString::to_string).collect();
             let used: Vec<String> = used.iter().map(ToString::to_string).collect();

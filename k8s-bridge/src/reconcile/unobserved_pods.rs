@@ -90,6 +90,7 @@ impl Reconciler {
         } else {
             self.find_pods_by_name(at_risk, &mut unknown).await
         };
+
         let mut entries: VecDeque<&[FoundPod]> = found.chunks(ENTRY_MAX).collect();
         while let Some(entry) = entries.pop_front() {
             match self

@@ -100,6 +100,7 @@ impl Claims<'_> {
                         .push((key.clone(), format!("status.ipAddresses: {why}: {item}"))),
                 }
             }
+
             let missing = left_out(&live.status);
             if missing > 0 {
                 let why = format!(
@@ -109,6 +110,7 @@ impl Claims<'_> {
                 claims.left_out.push((key, why));
             }
         }
+
         claims.others.extend(reserved);
         claims
     }
@@ -224,6 +226,7 @@ impl Claims<'_> {
             .pod
             .as_ref()
             .and_then(|pod| self.find_running_pod(pod));
+
         if let Some(set) = &owner.stateful_set {
             let id = StatefulSetId {
                 namespace: set.namespace.clone(),
@@ -247,6 +250,7 @@ impl Claims<'_> {
                 },
             ));
         }
+
         if let Some((pod, _)) = pod {
             return Ok((address, AdoptedBy::Owner(Owner::Pod(pod))));
         }

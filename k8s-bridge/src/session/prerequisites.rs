@@ -123,6 +123,7 @@ async fn check_once(client: &Client, mode: Mode) -> Result<Result<(), Unfit>, ku
                 todo,
             }));
         };
+
         let ours = definition
             .labels()
             .get(crds::LABEL)
@@ -143,6 +144,7 @@ async fn check_once(client: &Client, mode: Mode) -> Result<Result<(), Unfit>, ku
             _ => {}
         }
     }
+
     if mode == Mode::Standalone
         && let Some(controller) = AntreaController::find(client).await?
         && controller.is_running()

@@ -94,6 +94,7 @@ impl Objects {
             let answer = api.get(&key.name).await.map(|object| object.live);
             or_absent::<Watched<T>, _>(answer, &(), &key.name)
         }
+
         let client = self.client.clone();
         match key.kind {
             Kind::Namespace => get(Watched::<Namespaces>::api(client), key).await,

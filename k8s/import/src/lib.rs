@@ -120,6 +120,7 @@ async fn find_unrecorded_holder(
         if live.status.is_null() {
             return Ok(Some(format!("IPPool {name} has no status: {todo}")));
         }
+
         let listed = listed_items(&live.status)
             .iter()
             .filter_map(|item| ListedAddress::read(item).ok());
@@ -131,6 +132,7 @@ async fn find_unrecorded_holder(
                 ))
             })
             .collect();
+
         let is_listed =
             |it: &Holder| listed.contains(&(it.address, (it.namespace.clone(), it.pod.clone())));
         let missing: Vec<&Holder> = plan
@@ -138,6 +140,7 @@ async fn find_unrecorded_holder(
             .iter()
             .filter(|it| it.pool == name && !is_listed(it))
             .collect();
+
         // The status of a very large pool counts the addresses that it does not list.
         if missing.len() as u64 > left_out(&live.status) {
             let Holder {

@@ -35,6 +35,7 @@ pub(super) fn upgrade_ip_pool(pool: &mut Value) -> Result<(), FieldProblem> {
             allowed: allowed.to_owned(),
         })
     };
+
     let Some(Value::Object(spec)) = pool.get_mut("spec") else {
         return Ok(());
     };
@@ -51,6 +52,7 @@ pub(super) fn upgrade_ip_pool(pool: &mut Value) -> Result<(), FieldProblem> {
     {
         return problem("spec.ipVersion".to_owned(), &version, "4 or 6");
     }
+
     let Some(Value::Array(ranges)) = spec.get_mut("ipRanges") else {
         return Ok(());
     };
@@ -71,6 +73,7 @@ pub(super) fn upgrade_ip_pool(pool: &mut Value) -> Result<(), FieldProblem> {
             return problem(format!("spec.ipRanges[{at}]"), &subnet, allowed);
         }
     }
+
     spec.extend(shared.map(|subnet| ("subnetInfo".to_owned(), subnet)));
     Ok(())
 }

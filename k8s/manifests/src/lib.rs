@@ -229,6 +229,7 @@ impl Reader {
             );
             return self.reject(Problem::Syntax { place, message });
         };
+
         if let Some((api_version, kind)) = inherited {
             drop(self.budget.charge(api_version.len() + kind.len()));
             fields
@@ -243,6 +244,7 @@ impl Reader {
         ) else {
             return;
         };
+
         if let Some(item) = kind.strip_suffix("List")
             && let Some(items) = value
                 .as_object_mut()
@@ -263,6 +265,7 @@ impl Reader {
             }
             return;
         }
+
         convert::fill_empty_labels(&mut value);
         match Kind::find(&api_version, &kind) {
             Some(kind) => self.read_object(place, kind, &value),

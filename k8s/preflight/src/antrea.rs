@@ -85,6 +85,7 @@ async fn check_agents_are_passive(
             "run Holdfast alongside Antrea: --mode antrea",
         );
     }
+
     let on = config.agents.filter_not_disabled(&AGENT_GATES);
     if !on.is_empty() {
         let found = format!(
@@ -97,6 +98,7 @@ async fn check_agents_are_passive(
             "disable their feature gates AntreaIPAM and Egress, and restart them",
         );
     }
+
     let pods = Api::<Pod>::namespaced(client.clone(), namespace);
     let of_agents = ListParams::default().labels("app=antrea,component=antrea-agent");
     match with_timeout(pods.list(&of_agents)).await {

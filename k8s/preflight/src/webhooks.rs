@@ -168,6 +168,7 @@ fn check_webhook(
         webhook.name
     );
     let remove = format!("kubectl patch {configuration} -p '{patch}'");
+
     if mode == Mode::Standalone && webhook.name.ends_with(".antrea.io") {
         // Once its features are off, antrea-controller has no handler for it. The API server takes
         // that for a refusal.
@@ -177,6 +178,7 @@ fn check_webhook(
             remove,
         );
     }
+
     let service = webhook
         .client_config
         .service

@@ -66,6 +66,7 @@ pub fn explain(
             ),
         );
     };
+
     let Precedence {
         candidates,
         applied,
@@ -80,6 +81,7 @@ pub fn explain(
             explain_by_destination(&candidates),
         );
     }
+
     let younger: Vec<&Name> = younger
         .iter()
         .filter(|it| it.is_accepted)

@@ -63,6 +63,7 @@ pub fn egress_status(ledger: &Ledger, row: &EgressRow, cluster: &str) -> EgressS
             ..EgressStatus::default()
         };
     }
+
     let granted: Vec<(IpAddr, Option<&PlacementRow>)> = row
         .items
         .iter()
@@ -80,6 +81,7 @@ pub fn egress_status(ledger: &Ledger, row: &EgressRow, cluster: &str) -> EgressS
             .map(|placement| placement.node.clone())
             .unwrap_or_default(),
     });
+
     EgressStatus {
         egress_node: first
             .map(|(_, placement)| placement.node.clone())
@@ -146,6 +148,7 @@ fn build_assigned_condition(
         .map(|placement| placement.stamp.at)
         .max()
         .unwrap_or(row.stamp.at);
+
     if placed.len() == total {
         let nodes: Vec<&str> = placed.iter().map(|placement| &*placement.node).collect();
         let s = if nodes.len() == 1 { "" } else { "s" };
@@ -168,6 +171,7 @@ fn build_assigned_condition(
             message,
         );
     }
+
     let homeless = granted.iter().filter(|(_, placement)| placement.is_none());
     let homeless = homeless.map(|(address, _)| describe_unassigned(ledger, *address));
     let staying = granted

@@ -92,6 +92,7 @@ fn build_address_state(ledger: &Ledger, address: IpAddr, grant: &GrantRow) -> Ip
             )
         }
     };
+
     IpAddressState {
         ip_address: address,
         phase,

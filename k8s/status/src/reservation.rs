@@ -262,6 +262,7 @@ impl ReservationStatus {
         } else if theirs > 0 && self.phase != other.phase {
             self.phase = "Partial";
         }
+
         let join = |a: String, b: String| {
             cut_message(
                 [a, b]
@@ -281,6 +282,7 @@ impl ReservationStatus {
                 ordinals: a.ordinals.max(b.ordinals),
                 until: a.until.zip(b.until).map(|(a, b)| a.max(b)),
             });
+
         ReservationStatus {
             replicas: self.replicas.max(other.replicas),
             addresses: join(self.addresses, other.addresses),
@@ -346,6 +348,7 @@ fn compute_phase(
         );
         return ("Releasing", granted);
     }
+
     // The current reasons. There are none yet if later log entries are still to grant the
     // addresses.
     let mut waiting = ledger.reservation_waiting(id);
@@ -365,6 +368,7 @@ fn compute_phase(
             ),
         );
     };
+
     let why: Vec<String> = waiting.iter().map(ToString::to_string).collect();
     let message = cut_message(format!("waiting: {}", why.join("; ")));
     let granted = Condition::new(

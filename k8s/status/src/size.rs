@@ -27,6 +27,7 @@ pub fn cut_to_size(status: &mut IpPoolStatus, largest: usize) -> Result<bool, se
     if sizes.iter().sum::<usize>() <= most {
         return Ok(true);
     }
+
     let mut order: Vec<usize> = (0..sizes.len()).collect();
     order.sort_by_key(|at| (status.ip_addresses[*at].phase != "Allocated", *at));
     let mut room = most;
@@ -39,6 +40,7 @@ pub fn cut_to_size(status: &mut IpPoolStatus, largest: usize) -> Result<bool, se
         })
         .collect();
     kept.sort_unstable();
+
     let all = status.ip_addresses.len();
     let mut at = 0;
     let mut keep = kept.iter().peekable();
@@ -47,6 +49,7 @@ pub fn cut_to_size(status: &mut IpPoolStatus, largest: usize) -> Result<bool, se
         at += 1;
         kept
     });
+
     let left_out = all - status.ip_addresses.len();
     let are = if left_out == 1 { "is" } else { "are" };
     let note = format!(

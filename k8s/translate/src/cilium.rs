@@ -57,6 +57,7 @@ pub(super) fn check_policy(
         }
         return None;
     };
+
     if !annotations::is_object_name(pool) {
         diagnostics.reject_field(
             field(EXTERNAL_IP_POOL),
@@ -69,6 +70,7 @@ pub(super) fn check_policy(
             .map_err(|bad| diagnostics.reject_field(field(EGRESS_IP), text, bad.to_string()))
             .ok()
     });
+
     let interface = &policy.spec.egress_gateway.interface;
     if !interface.is_empty() {
         let allowed =
@@ -83,6 +85,7 @@ pub(super) fn check_policy(
             allowed,
         );
     }
+
     Some(CiliumRequest {
         pool: pool.into(),
         address,

@@ -165,6 +165,7 @@ fn plural_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressI
             );
         }
     }
+
     let ips = &spec.egress_ips;
     let pools = &spec.external_ip_pools;
     if pools.is_empty() {
@@ -176,6 +177,7 @@ fn plural_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressI
         validate_items("spec.egressIPs", &items, diagnostics);
         return items;
     }
+
     if let Some(text) = ips.get(pools.len()) {
         let allowed = format!(
             "at most one address for each of the {} externalIPPools",
@@ -183,6 +185,7 @@ fn plural_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressI
         );
         diagnostics.reject_field(format!("spec.egressIPs[{}]", pools.len()), text, allowed);
     }
+
     let mut items = Vec::new();
     let mut seen = BTreeSet::<&Name>::new();
     for (i, pool) in pools.iter().enumerate() {

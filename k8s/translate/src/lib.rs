@@ -521,6 +521,7 @@ pub fn gone(
     let objects = objects
         .filter(|(of, ..)| *of == source)
         .map(|(_, id, uid)| (id, uid.clone()));
+
     let bound = tables
         .ordinals()
         .values()
@@ -535,6 +536,7 @@ pub fn gone(
         });
     let pods = bound.chain(outside).filter(|(of, _)| of == source);
     let pods = pods.map(|(_, pod)| (ObjectId::Pod(pod.namespace, pod.name), pod.uid));
+
     // Once each, though a Pod can be bound and hold several addresses.
     let gone: BTreeSet<(ObjectId, Name)> = objects
         .chain(pods)

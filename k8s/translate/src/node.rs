@@ -40,6 +40,7 @@ pub(super) fn translate_node(node: &Node, diagnostics: &mut Diagnostics) -> PutN
         }
         used
     });
+
     // The ledger has no use for the router ID, but this reports a mistake in it.
     let key = annotations::ROUTER_ID;
     let used = "the default router ID";
@@ -50,6 +51,7 @@ pub(super) fn translate_node(node: &Node, diagnostics: &mut Diagnostics) -> PutN
         None,
         used,
     );
+
     let ready = node
         .status
         .conditions

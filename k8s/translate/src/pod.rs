@@ -335,12 +335,14 @@ pub fn member(
     if pod.spec.host_network || is_gone(pod) {
         return None;
     }
+
     let has = pod
         .status
         .pod_ips
         .iter()
         .filter_map(|pod_ip| held.get(&address::parse(&pod_ip.ip).ok()?));
     let mut pools: Vec<Name> = has.cloned().collect();
+
     let is_of_set = owning_stateful_set(metadata).is_some_and(|set| set == ordinal.0.name);
     let is_nobodys = metadata.controller().is_none();
     if (is_of_set || is_nobodys) && !names_others(object, |address| held.contains_key(address)) {
@@ -363,6 +365,7 @@ pub fn member(
             pools.extend(held.values().cloned());
         }
     }
+
     let mut seen = BTreeSet::new();
     pools.retain(|pool| seen.insert(pool.clone()));
     (!pools.is_empty()).then(|| build_binding(pod, ordinal, None, pools))

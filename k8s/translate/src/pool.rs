@@ -148,6 +148,7 @@ pub(super) fn parse_exclusions(
     let Some(exclude) = exclude else {
         return Vec::new();
     };
+
     for item in metadata
         .annotations
         .get(key)
@@ -160,6 +161,7 @@ pub(super) fn parse_exclusions(
             diagnostics,
         );
     }
+
     // Excluding the gateway is harmless, because the pool never allocates it.
     let gateway = pool_spec::gateway(put).and_then(|gateway| Range::new(gateway, gateway));
     let written = put.ranges.iter().filter_map(|range| match range {

@@ -247,6 +247,7 @@ fn split_by_network(
                 .collect(),
         )
     };
+
     let own = draws(None, &layout.pools);
     if layout.is_partial && accepted.networks.iter().any(|(id, _)| !id.is_floating()) {
         // A network that is deleted and created again, or not listed yet, must cost no ordinal its
@@ -265,6 +266,7 @@ fn split_by_network(
             kept.collect(),
         );
     }
+
     let networks = layout.networks.iter().enumerate();
     (
         own,

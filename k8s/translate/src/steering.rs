@@ -41,6 +41,7 @@ pub(super) fn parse_steering(
             .parse_or_last_accepted("metadata", all, SOURCE_PORTS, parse_keep, None)
             .unwrap_or_default(),
     };
+
     let excluded = |named: &IpNet| {
         Some((
             *named,
@@ -57,6 +58,7 @@ pub(super) fn parse_steering(
         );
         diagnostics.warn(EventReason::AnnotationIgnored, text);
     }
+
     let is_stray = |excluded: &&IpNet| {
         !steering
             .prefixes()

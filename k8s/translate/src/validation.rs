@@ -255,6 +255,7 @@ impl Diagnostics {
                     continue;
                 }
             };
+
             let takes_values = matches!(operator, Operator::In | Operator::NotIn);
             if takes_values && written.values.is_empty() {
                 self.reject_missing_field(
@@ -271,6 +272,7 @@ impl Diagnostics {
             if written.key.is_empty() {
                 self.reject_field(format!("{at}.key"), "", "a label key");
             }
+
             let key = written.key.clone();
             let values = written.values.clone();
             match_expressions.push(Requirement {
@@ -279,6 +281,7 @@ impl Diagnostics {
                 values,
             });
         }
+
         Selector {
             match_labels: selector.match_labels.clone(),
             match_expressions,

@@ -227,6 +227,7 @@ pub fn build_announcement(
             epoch,
         ))),
     ];
+
     if is_internal {
         values.push(PathAttributeValue::AsPath(AsPath::As4PathSegments(
             Box::default(),
@@ -249,6 +250,7 @@ pub fn build_announcement(
             values.push(PathAttributeValue::As4Path(As4Path::new(long_path())));
         }
     }
+
     let mut reachable = Vec::new();
     match (next_hop, Nlri::from_address(address)?) {
         (IpAddr::V4(next_hop), Nlri::V4(nlri)) => {
@@ -265,6 +267,7 @@ pub fn build_announcement(
         }
         _ => return None,
     }
+
     // RFC 4271 asks for this order.
     values.sort_by_key(|value| value.path_attribute_type().map(u8::from).ok());
     Some(build_update(Vec::new(), values, reachable))

@@ -142,6 +142,7 @@ impl Advertiser {
         let permit = Permit::from_fence(fence);
         let file = config_path(run_dir);
         speaker.on_change(changed);
+
         if permit.carried.is_empty() {
             files::remove_if_exists(&file)?;
         }
@@ -150,6 +151,7 @@ impl Advertiser {
             .and_then(|bytes| BgpConfig::decode(&*bytes).ok())
             .unwrap_or_default();
         speaker.configure(config.clone());
+
         let (linger, long_interval) = match options.route_link {
             Some(_) => (Duration::ZERO, LONG_RENEWAL_INTERVAL),
             None => (LINGER, LINGER / 2),
@@ -164,6 +166,7 @@ impl Advertiser {
             hosted: None,
             announced: None,
         }));
+
         let shared = routes.clone();
         let (thread, permits) = channel();
         let handle = thread::Builder::new()
@@ -173,6 +176,7 @@ impl Advertiser {
             thread: thread.clone(),
             last: permit,
         };
+
         let route_link = options.route_link.clone();
         let peering = BgpHealth::new(Instant::now());
         Ok((

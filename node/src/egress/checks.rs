@@ -339,6 +339,7 @@ impl Plan<'_> {
                 sysctl_directory(family)
             ))
         };
+
         if !network
             .link_named(route_link)
             .is_some_and(|link| network.has_carrier(link))
@@ -349,6 +350,7 @@ impl Plan<'_> {
             return Err(NodeFault::Ipv6Disabled { link: route_link });
         }
         check_family(family, true, settings)?;
+
         let routes = network
             .main_routes
             .iter()
@@ -367,6 +369,7 @@ impl Plan<'_> {
         if working.is_empty() {
             return Err(NodeFault::NoRoute { version });
         }
+
         // A reply may come in by any of them.
         let forwards_ipv4 = family == Family::V4 && settings.forwarding.is_some();
         if let Some(name) = working
@@ -375,6 +378,7 @@ impl Plan<'_> {
         {
             return Err(NodeFault::LinkForwardingOff { link: name });
         }
+
         settings.advertising.faults[family.pick(0, 1)]
             .as_deref()
             .map_or(Ok(()), |fault| Err(NodeFault::AdvertisingStatus(fault)))

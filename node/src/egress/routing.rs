@@ -320,6 +320,7 @@ pub fn find_uplinks(
         .node_addresses()
         .map(|address| address.link)
         .filter(|link| outward.contains(link));
+
     // An unnumbered link has only its routes to show. A host route without a gateway may be that of
     // an unknown Pod.
     let shows_uplink = |Route {
@@ -342,6 +343,7 @@ pub fn find_uplinks(
         .main_routes
         .iter()
         .filter(|route| shows_uplink(route) && leaves_cluster(route, internal));
+
     let all = numbered
         .chain(routed.map(|route| route.link))
         .chain(network.agent_addresses().map(|address| address.link))
@@ -404,6 +406,7 @@ impl Tables<'_> {
             (Some(_), _) => return Err(ExitError::ForeignAddress),
             (None, _) => {}
         }
+
         if let Some(link) = self
             .route_link
             .clone()
@@ -415,6 +418,7 @@ impl Tables<'_> {
                 is_routed: true,
             });
         }
+
         let vlan = parse_vlan_id(assignment.vlan);
         check_vlan(&self.vlan_errors, vlan)?;
         let link = choose_link(network, self.options, address, gateway, vlan)?;
@@ -425,6 +429,7 @@ impl Tables<'_> {
                 is_routed: false,
             });
         };
+
         let route_class = self
             .choose_route_class(link, gateway)
             .ok_or(ExitError::MarksExhausted)?;

@@ -46,6 +46,7 @@ impl Runtime {
         let mut leader = None::<Leader>;
         let mut next_probe = Instant::now();
         let exited = |thread: &str| io::Error::other(format!("the {thread} thread has exited"));
+
         loop {
             let order = async {
                 if let Some(leader) = &mut leader {
@@ -83,6 +84,7 @@ impl Runtime {
                 }
                 message = self.peers.receive() => Input::Peer(message),
             };
+
             let outputs = session.handle_input(input, Instant::now());
             self.permits.update_from_fence(session.fence());
             if outputs
@@ -92,6 +94,7 @@ impl Runtime {
             {
                 return Ok(());
             }
+
             let mut readings = self.state.readings();
             readings.lease_end = session.fence().lease_end();
             readings.idle_until = session.idle_until();

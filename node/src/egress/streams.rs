@@ -132,6 +132,7 @@ async fn maintain_stream(
                 pause = REFUSAL_BACKOFF;
             }
         }
+
         // A stream that has waited long for a follower to lead was no failure.
         failing_since = failing_since
             .filter(|_| began.elapsed() < BACKOFF_MAX)

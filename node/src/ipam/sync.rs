@@ -288,6 +288,7 @@ impl JournalSync {
                         )))
                     })
                 });
+
             match reported {
                 Ok(()) => self.journal.mark_recorded(&add.id)?,
                 Err(ControllerError::Refused(why)) => {

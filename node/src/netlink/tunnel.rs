@@ -148,6 +148,7 @@ impl Tunnel {
             },
         )?;
         let present = BTreeSet::from_iter(present);
+
         let message = |(mac, address): &(Mac, IpAddr)| {
             let mut message = all.clone();
             message.header.state = NeighbourState::Permanent;
@@ -161,6 +162,7 @@ impl Tunnel {
                 .push(NeighbourAttribute::Destination((*address).into()));
             message
         };
+
         for peer in present.difference(&self.peers) {
             netlink.request(
                 "removing a peer of the tunnel",

@@ -79,6 +79,7 @@ pub fn reconcile_links(
         .filter_map(|link| Some(link.vlan?.id));
     let needed = wanted - &theirs.collect();
     let changes = netlink.changes();
+
     let is_needed =
         |vlan: Vlan| needed.contains(&vlan.id) && trunk.is_none_or(|index| index == vlan.trunk);
     let (kept, unwanted): (Vec<_>, Vec<_>) = network
@@ -93,6 +94,7 @@ pub fn reconcile_links(
             DelLink(link_message(name, [])),
         )?;
     }
+
     let put = |id: u16| {
         let name = agent_link_name(id);
         match kept.iter().find(|link| link.name == name) {
@@ -112,6 +114,7 @@ pub fn reconcile_links(
         .iter()
         .filter_map(|id| Some((*id, put(*id).err()?)))
         .collect();
+
     if netlink.changes() != changes {
         *network = Network {
             outward_veths: network.outward_veths.clone(),

@@ -226,9 +226,11 @@ impl MemberChanger {
         let node = self
             .join_as_learner(&turn, name, &address, deadline)
             .await?;
+
         // Catching up may take long, so other changes are allowed meanwhile.
         drop(turn);
         self.wait_until_caught_up(node, name, deadline).await?;
+
         let turn = self.lock_membership(deadline).await?;
         let former = self.members.find_by_name(name);
         let others: BTreeSet<NodeId> = former
@@ -248,6 +250,7 @@ impl MemberChanger {
                 })
             };
         }
+
         let voters = self.members.voters();
         if !voters.is_disjoint(&others) {
             let voters: BTreeSet<NodeId> =
@@ -256,6 +259,7 @@ impl MemberChanger {
             self.commit_change(&turn, ChangeMembers::ReplaceAllVoters(voters), deadline)
                 .await?;
         }
+
         let left: BTreeSet<NodeId> = others
             .into_iter()
             .filter(|node| self.members.get(*node).is_some())
@@ -283,6 +287,7 @@ impl MemberChanger {
             return refused_error(format!("the replica at {address} is named {}", answer.name));
         }
         self.check_build(name, answer.build.clone())?;
+
         let node = answer.node;
         if self.members.get(node).is_some() {
             return Ok(node);
@@ -294,6 +299,7 @@ impl MemberChanger {
                 answer.cluster
             ));
         }
+
         if answer.empty {
             self.join_client
                 .request_join(
@@ -304,6 +310,7 @@ impl MemberChanger {
                 .await
                 .or_else(|error| deadline_error(error.to_string()))?;
         }
+
         let member = Member {
             name: name.to_owned(),
             address: address.to_owned(),

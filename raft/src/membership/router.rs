@@ -50,6 +50,7 @@ impl ChangeRouter {
             }
             answer => answer,
         };
+
         // The next leader would transfer its own leadership.
         let is_transfer = matches!(change, MemberChange::Transfer(_));
         loop {
@@ -77,6 +78,7 @@ impl ChangeRouter {
             } else {
                 "no leader is known".to_owned()
             };
+
             if !pause_before_retry(self.heartbeat, deadline).await {
                 return Err(MemberError::Deadline { why });
             }

@@ -197,6 +197,7 @@ impl PeerNetwork {
         {
             return self.peer.append(request, AppendKind::Small).await;
         }
+
         let wanted = request
             .entries
             .last()
@@ -219,6 +220,7 @@ impl PeerNetwork {
                 answer,
             }
         }));
+
         let answer = append.answer.join_next().await;
         let last = append.last;
         self.in_flight = None;
@@ -298,6 +300,7 @@ impl Peer {
             let synced = self.network.unsynced.wait_until_synced(commit.index).await;
             synced.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
         }
+
         let term = request.vote.leader_id.term;
         let sent = Instant::now();
         if self.network.lease.are_appends_paused(term, sent) {
@@ -305,11 +308,13 @@ impl Peer {
                 "this leader has no quorum and is stepping down",
             )));
         }
+
         let leader_ms = millis(sent - self.network.started);
         let progress = self.leader_progress(term);
         let request = wire::encode_append_request(request, self.route(), leader_ms, progress);
         let mut request = request.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         request.is_keep_alive = kind == AppendKind::KeepAlive;
+
         let peers = &self.network.peers;
         let client = if kind == AppendKind::Bulk {
             peers.bulk_client(&self.address)
@@ -321,6 +326,7 @@ impl Peer {
         if kind != AppendKind::KeepAlive {
             self.log_reachability_change(response.as_ref().err());
         }
+
         let response = response
             .map_err(|status| self.to_rpc_error(&status))?
             .into_inner();
@@ -331,6 +337,7 @@ impl Peer {
         self.network
             .lease
             .set_peer_clock(self.target, response.clock);
+
         let response =
             wire::decode_append_response(response).map_err(|status| self.to_rpc_error(&status))?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {

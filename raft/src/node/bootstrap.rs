@@ -88,6 +88,7 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
                     what,
                 ));
             }
+
             let _joining = replica.cluster_record.lock().await;
             if let Err(error) = replica.start_as_member(&group).await {
                 replica.lifecycle.report_fatal(&error);
@@ -95,6 +96,7 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
             return;
         }
     }
+
     loop {
         let outcome = if is_first {
             coordinate_bootstrap(&replica, BootstrapStep::Started).await
@@ -115,6 +117,7 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Option<ClusterRecord>) {
                 return;
             }
         }
+
         match outcome {
             Ok(()) => {}
             Err(BootstrapError::Retry(why)) => set_phase(&replica, Phase::Forming { why }),
@@ -346,6 +349,7 @@ pub(crate) async fn handle_join_request(
         return Err(Status::invalid_argument("the cluster ID must not be 0"));
     }
     check_initial_members(&replica.config.initial_members, &request.members)?;
+
     let cluster = ClusterId(route.cluster);
     let mut joining = replica.cluster_record.lock().await;
     if !replica.log.is_unused() {
@@ -359,6 +363,7 @@ pub(crate) async fn handle_join_request(
             }
         };
     }
+
     let member = |member: &pb::Member| {
         (
             member.node,

@@ -341,6 +341,7 @@ impl Node {
             staleness: self.staleness(),
             members: Vec::new(),
         };
+
         if let Some(running) = replica.running() {
             // openraft does not respond while it waits for the disk.
             let committed = running
@@ -361,6 +362,7 @@ impl Node {
             .leadership
             .lease_end(term)
             .is_some_and(|end| Instant::now() < end);
+
         let metrics = running.raft.metrics();
         let metrics = metrics.borrow();
         status.role = match metrics.state {
@@ -375,6 +377,7 @@ impl Node {
         };
         status.term = metrics.current_term;
         status.last_log = metrics.last_log_index;
+
         let membership = metrics.membership_config.membership();
         for (node, member) in membership.nodes() {
             let id = MemberId {
@@ -401,6 +404,7 @@ impl Node {
                 diverged: running.comparison.has_diverged(*node),
             });
         }
+
         status
             .members
             .sort_by(|a, b| (&a.id.name, a.id.node).cmp(&(&b.id.name, b.id.node)));

@@ -326,11 +326,13 @@ impl pb::peer_server::Peer for PeerService {
         let commands: Vec<Command> = codec::decode(Kind::PeerRequest, &request.commands)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let bytes = request.commands.len();
+
         let latest = Instant::now() + TIMEOUT_MAX;
         let deadline = replica
             .started
             .checked_add(Duration::from_millis(request.deadline_ms));
         let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
+
         let running = expect_running(&replica);
         let proposed = if running.leadership.term() == Some(request.term) {
             running
@@ -342,6 +344,7 @@ impl pb::peer_server::Peer for PeerService {
             // restarted.
             Err(ProposeError::NotLeader { leader: None })
         };
+
         let result = match proposed {
             Ok(Proposed {
                 index,

@@ -273,6 +273,7 @@ pub(crate) fn open_store(
         let why = &aside.why;
         tracing::error!(%path, %why, "the ledger store was set aside; rebuilding it");
     }
+
     let store = opened.store;
     let position = Position::decode(store.position().as_deref())?;
     let mut applied = position.applied;
@@ -291,6 +292,7 @@ pub(crate) fn open_store(
         }
         applied = meta.last_log_id;
     }
+
     log.check_versions_supported(applied)?;
     match log.purged() {
         Some(purged) if applied < Some(purged) => Err(Error::LogGap {

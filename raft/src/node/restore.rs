@@ -203,11 +203,13 @@ impl Remains {
         let mut former = PreviousMembers::load(&self.data_dir)?;
         former.0.extend(members.nodes().map(|(node, _)| *node));
         let identity = Identity::new(&self.name);
+
         // From here on the replica cannot talk to its previous cluster, which the following steps
         // would corrupt.
         ClusterRecord::new(BTreeMap::new()).store(&self.data_dir)?;
         identity.store(&self.data_dir)?;
         former.store(&self.data_dir)?;
+
         loop {
             let entries = self.log.read_batch(self.next_index()?, u64::MAX)?;
             if entries.is_empty() {
@@ -215,6 +217,7 @@ impl Remains {
             }
             self.apply(entries).await?;
         }
+
         let failed = |error| Error::Store(format!("the log cannot be written: {error}"));
         let voted = self
             .log
@@ -227,6 +230,7 @@ impl Remains {
             .save_vote(&Vote::new(term, identity.node))
             .await
             .map_err(failed)?;
+
         let first = LogId::new(
             CommittedLeaderId::new(term, identity.node),
             self.next_index()? + raise,
@@ -247,6 +251,7 @@ impl Remains {
             raise,
         )?;
         self.log.purge(first).await.map_err(failed)?;
+
         for marker in [Marker::Removed, Marker::Superseded, Marker::Restoring] {
             marker.clear(&self.data_dir)?;
         }

@@ -150,6 +150,7 @@ impl Proposer {
         let retry_deadline = deadline.min(Instant::now() + self.timings.election_max * 4);
         // The leader named by the last replica that was contacted.
         let mut hint = None;
+
         loop {
             let (node, member) = match self
                 .propose_encoded(commands.clone(), encoded.len(), deadline)
@@ -167,6 +168,7 @@ impl Proposer {
                 }
                 done => return done,
             };
+
             match self
                 .forward_to_leader(node, &member, encoded.clone(), deadline)
                 .await
@@ -241,6 +243,7 @@ impl Proposer {
             term: leader_time.term,
             deadline_ms: leader_time.leader_millis_at(deadline),
         };
+
         // The leader enforces the deadline itself. Its response needs a moment longer.
         let timeout = deadline + self.timings.heartbeat / 4;
         let unknown = |why: String| ProposeError::Unknown { why };
@@ -263,6 +266,7 @@ impl Proposer {
                 ));
             }
         };
+
         match answer.result {
             Some(Answer::Applied(applied)) => {
                 let outcomes = codec::decode(Kind::Outcomes, &applied.outcomes);

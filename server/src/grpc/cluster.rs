@@ -80,6 +80,7 @@ impl<R: Replica> ClusterService<R> {
         };
         let object = name.map_or_else(|| "group".to_owned(), |name| format!("member {name}"));
         let audit = Audit::begin(Caller::of(extensions), call, vec![object]);
+
         let removed = name
             .filter(|_| matches!(change, MemberChange::Remove(_)))
             .cloned();
@@ -93,6 +94,7 @@ impl<R: Replica> ClusterService<R> {
             }
             return Err(status::from_member_error(&error));
         }
+
         // The leader has made the change, and this replica may not have it yet. It never gets its
         // own removal.
         let is_removed = removed == Some(self.replica.status().await.name);
@@ -104,6 +106,7 @@ impl<R: Replica> ClusterService<R> {
                 .read_index(Instant::now() + catch_up_timeout)
                 .await
                 .is_ok();
+
         let mut status = self.replica.status().await;
         audit.finish(["done"], status.applied.filter(|_| has_change));
         status
@@ -262,6 +265,7 @@ fn status_warnings(status: &ReplicaStatus) -> Vec<String> {
         }
         Phase::Member => {}
     }
+
     if status.disks_full {
         warnings.push("fewer than a quorum of voters have enough disk space, so no IPs are allocated: free up space".to_owned());
     }
@@ -270,6 +274,7 @@ fn status_warnings(status: &ReplicaStatus) -> Vec<String> {
             "this replica's data is on {file_system}, which a reboot or a restart can erase: move it to a persistent volume"
         ));
     }
+
     if status.ledger_broken {
         warnings.push(
             "this replica's ledger failed its consistency check: run `holdfast check`".to_owned(),
@@ -291,6 +296,7 @@ fn status_warnings(status: &ReplicaStatus) -> Vec<String> {
             "replica {name} has stopped because its ledger diverged from the majority: replace it"
         ));
     }
+
     // One warning for the cluster is enough.
     warnings.extend(voter_warning(status).filter(|_| status.role == Role::Leader));
     if let Some(skew) = status

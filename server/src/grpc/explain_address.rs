@@ -179,6 +179,7 @@ fn explain_free_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
             .iter()
             .find_map(|(id, row)| Some((id, exclusion_reason(&row.wanted, address)?)))
     };
+
     let (pool, text) = if let Some((pool, _)) = in_force() {
         (pool, describe_free_address(ledger, address, pool))
     } else if let Some((pool, _)) = wanted() {
@@ -202,6 +203,7 @@ fn explain_free_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     } else {
         return new_explanation("Address", &address, "is in no pool");
     };
+
     v1::Explanation {
         pools: views::encode_pool(ledger, pool).into_iter().collect(),
         ..new_explanation("Address", &address, text)

@@ -115,6 +115,7 @@ impl Replica for Node {
                 why: "cannot take a snapshot: no entry is applied yet".to_owned(),
             });
         }
+
         let has_room = self.has_room_for_snapshot();
         let failed = self.metrics().snapshots_failed.get();
         let mut next_request = Instant::now();
@@ -127,6 +128,7 @@ impl Replica for Node {
                     })?;
                 next_request = Instant::now() + SNAPSHOT_RETRY_INTERVAL;
             }
+
             let Status {
                 snapshot: taken,
                 name,
@@ -135,6 +137,7 @@ impl Replica for Node {
             if let Some(index) = taken.filter(|_| taken >= wanted) {
                 return Ok(index);
             }
+
             if !has_room {
                 let why = format!(
                     "{name} has no disk space for a snapshot: free up space, or use another replica"

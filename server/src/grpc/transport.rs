@@ -106,6 +106,7 @@ pub(super) async fn serve(
     let runtime = threads
         .as_ref()
         .map_or_else(Handle::current, |it| it.handshakes.handle().clone());
+
     // The listener bounds the number of connections.
     let (agents, of_agents) = unbounded_channel();
     let (others, of_others) = unbounded_channel();
@@ -120,6 +121,7 @@ pub(super) async fn serve(
         );
         std::future::ready(())
     };
+
     let accepting = async {
         accept_connections(listener, security, runtime, stop)
             .for_each(sort)

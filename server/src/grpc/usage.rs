@@ -70,6 +70,7 @@ impl LedgerStats {
         let [mut of_pools, mut of_reservations, mut of_egresses]: [Vec<Revision>; 3] =
             Default::default();
         let mut unassigned = BTreeMap::new();
+
         visit_in_batches(store, Tables::pools, |ledger, id, row| {
             pools.push((id.clone(), ledger.usage(id).unwrap_or_default()));
             of_pools.extend(row.waiting.as_ref().map(|(since, _)| *since));
@@ -94,6 +95,7 @@ impl LedgerStats {
                 }
             }
         });
+
         pools.sort_by_key(|(_, usage)| std::cmp::Reverse(percent_used(usage)));
         nodes.sort_by_key(|(_, (carried, _))| std::cmp::Reverse(*carried));
         let waiting = [

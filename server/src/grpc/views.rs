@@ -66,6 +66,7 @@ pub fn encode_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
     let ranges = declared
         .map(|row| &row.ranges)
         .or(retired.map(|row| &row.ranges))?;
+
     let usage = ledger.usage(id).unwrap_or_default();
     let waiting = declared.and_then(|row| pool_wait(ledger, id, row));
     let mut state = match (declared, &waiting, usage.retired) {
@@ -87,6 +88,7 @@ pub fn encode_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
         // it.
         state.push_str("; progressing");
     }
+
     let v1::Reference { kind, name, .. } = id.to_message();
     Some(v1::Pool {
         kind,
@@ -406,6 +408,7 @@ pub fn encode_ordinals(
     let Some(behind) = behind else {
         return Vec::new();
     };
+
     let holdings = ledger.holdings_from(id, behind, limit);
     let wanted = wanted_ordinals(row);
     let mut listed: BTreeSet<u32> = (wanted.start.max(behind)..wanted.end).take(limit).collect();
@@ -415,6 +418,7 @@ pub fn encode_ordinals(
             .map(|(ordinal, _)| ordinal)
             .take(limit),
     );
+
     let one = |ordinal: u32| {
         let row = ledger.tables().ordinals().get(&(id.clone(), ordinal));
         let row = row.as_ref();
@@ -500,6 +504,7 @@ fn encode_egress_address(
     // entry.
     let stays = placement.and_then(|row| tables.life(&row.node)) == Some(Life::NotReady);
     let waiting = item_wait(ledger, egress, position, item);
+
     let (state, why) = match (&item.pool, granted, placement) {
         (None, ..) => ("Static", String::new()),
         (_, None, _) => (
@@ -521,6 +526,7 @@ fn encode_egress_address(
             },
         ),
     };
+
     v1::EgressAddress {
         pool: item.pool.to_message(),
         // A static Egress names its addresses itself: none is granted.

@@ -48,6 +48,7 @@ impl Readiness {
         let is_stale = status.staleness.is_none_or(|age| age >= STALENESS_MAX);
         let fitness = node.fitness();
         let unreachable = node.describe_unreachable_peers();
+
         let mut checks = vec![
             ("member", outside),
             (
@@ -74,6 +75,7 @@ impl Readiness {
                 (!unreachable.is_empty()).then(|| unreachable.join("; ")),
             ),
         ];
+
         if let Some(kubernetes) = kubernetes {
             checks.push((
                 MIRROR_CHECK,
@@ -84,6 +86,7 @@ impl Readiness {
                 },
             ));
         }
+
         Readiness {
             checks,
             bridge: kubernetes.map(Kubernetes::line),

@@ -18,6 +18,7 @@ pub fn add_status(scrape: &mut Scrape, status: &Status) {
         "voters",
         status.members.iter().filter(|member| member.voter).count() as f64,
     );
+
     scrape.add_gauge("term", status.term as f64);
     scrape.add_gauge("last_log_index", index(status.last_log));
     scrape.add_gauge("committed_index", index(status.committed));
@@ -27,6 +28,7 @@ pub fn add_status(scrape: &mut Scrape, status: &Status) {
     scrape.add_gauge("revision", status.revision as f64);
     scrape.add_gauge("rules", status.rules.in_force);
     scrape.add_gauge("rules_known", status.rules.known);
+
     scrape.add_gauge("log_bytes", status.log_bytes as f64);
     scrape.add_gauge("free_disk_bytes", status.free_bytes as f64);
     scrape.add_gauge("disks_full", status.disks_full);
@@ -40,6 +42,7 @@ pub fn add_status(scrape: &mut Scrape, status: &Status) {
             .staleness
             .map_or(f64::INFINITY, |age| age.as_secs_f64()),
     );
+
     let diverged = status
         .members
         .iter()

@@ -246,6 +246,7 @@ fn format_result(it: &v1::CommandResult) -> String {
         .copied()
         .collect::<Vec<_>>()
         .join(" ");
+
     let granted = it
         .granted
         .iter()
@@ -266,6 +267,7 @@ fn format_result(it: &v1::CommandResult) -> String {
         text = format!("{text}: {}", more.join("; "));
     }
     text = escape::line(text);
+
     for moved in &it.moves {
         let place = |node: &Option<String>| node.clone().unwrap_or_else(|| "no Node".to_owned());
         text = format!(
@@ -276,6 +278,7 @@ fn format_result(it: &v1::CommandResult) -> String {
             place(&moved.to)
         );
     }
+
     let level = |note: &v1::Reason| {
         if note.code == "Withheld" {
             "warning"

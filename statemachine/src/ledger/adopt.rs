@@ -138,6 +138,7 @@ impl Ledger {
             }
             _ => return Ok(()),
         };
+
         Err(Rejection::Mode {
             mode: Mode::Antrea,
             what: what.into(),
@@ -170,6 +171,7 @@ impl Ledger {
                 Ok(Outcome::default())
             };
         }
+
         if mode == Mode::Antrea
             && !(self.tables().pools().is_empty() && self.tables().retired().is_empty())
         {
@@ -180,6 +182,7 @@ impl Ledger {
                 why: why.into(),
             });
         }
+
         if mode == Mode::Antrea {
             // No command could do this later: R22.7.
             self.set_liveness(Liveness::Kubelet);
@@ -197,6 +200,7 @@ impl Ledger {
                 stamp,
             },
         );
+
         if mode == Mode::Antrea {
             self.set_settings(&Settings {
                 policy: Policy::ConsistentHash,
@@ -433,6 +437,7 @@ impl Ledger {
                 why,
             })
         };
+
         if let Some(why) = self.find_pool_conflict(pool, address) {
             return conflict(why);
         }
@@ -450,6 +455,7 @@ impl Ledger {
                 conflict(ConflictReason::Held { by })
             };
         }
+
         if let Owner::Pod(pod) = owner {
             if let Err(refused) = self.check_may_replace_pod(source, pod) {
                 return conflict(ConflictReason::Refused {

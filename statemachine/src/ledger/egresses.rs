@@ -42,6 +42,7 @@ fn check_egress(put: &PutEgress) -> Result<(), Rejection> {
             "at most 16384 bytes, excluding addresses and pools",
         ));
     }
+
     let pools: Vec<&Name> = items.iter().filter_map(|item| item.pool.as_ref()).collect();
     if !pools.is_empty() && pools.len() < items.len() {
         return Err(malformed(
@@ -58,6 +59,7 @@ fn check_egress(put: &PutEgress) -> Result<(), Rejection> {
             "a list without duplicate pools",
         ));
     }
+
     let addresses: Vec<IpAddr> = items.iter().filter_map(|item| item.address).collect();
     if addresses.iter().collect::<BTreeSet<_>>().len() < addresses.len() {
         let listed: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
@@ -106,6 +108,7 @@ fn reconcile_item(
         chosen: of_ledger,
         waiting: None,
     };
+
     let before = old
         .into_iter()
         .flat_map(|row| &row.items)

@@ -484,6 +484,7 @@ impl Ledger {
                 };
                 self.now.cause = own.unwrap_or(&causes.last).clone();
             }
+
             if let Some(node) = &to {
                 let placed = Event::Placed {
                     address,
@@ -504,6 +505,7 @@ impl Ledger {
             } else {
                 self.unplace(address, why);
             }
+
             moves.push(Move {
                 egress,
                 address,

@@ -19,6 +19,7 @@ impl Ledger {
     pub(super) fn fill_outcome(&self, action: &Action, since: usize, outcome: &mut Outcome) {
         self.fill_granted(action, since, outcome);
         outcome.notes.extend(self.notes_on_addresses(action));
+
         match action {
             Action::PutPool(put) => {
                 let waiting = self
@@ -66,6 +67,7 @@ impl Ledger {
             }
             _ => {}
         }
+
         let held = self.list_held_withheld(action).into_iter();
         outcome
             .notes

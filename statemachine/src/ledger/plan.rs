@@ -86,6 +86,7 @@ impl Ledger {
         if spec.pools.is_empty() {
             return plan;
         }
+
         let empty = Holdings::default();
         let holdings = self.holders().reservation_holdings(id).unwrap_or(&empty);
         let mut families = self.family_plans(id, holdings, spec, &mut plan);
@@ -95,6 +96,7 @@ impl Ledger {
             plan.waiting.push(waiting);
             return plan;
         }
+
         let (served, missing) = Self::allocatable_ordinals(spec, &families);
         if self.is_adopting() {
             let needs = families
@@ -106,6 +108,7 @@ impl Ledger {
             plan.waiting.extend(missing);
             return plan;
         }
+
         plan.allocations = self.return_closed_addresses_to_ordinals(id, &mut families, &served);
         plan.needed_count = plan.allocations.len();
         for family in &families {
@@ -122,8 +125,11 @@ impl Ledger {
         // family alone.
         plan.allocations
             .sort_by_key(|(ordinal, _, address)| (*ordinal, Family::of(*address)));
+
         plan.waiting
             .extend(Self::find_fixed_address_without_pool(spec, &families));
+        // Allocation is all or nothing (R5.19). But an ordinal without a fixed address does not
+        // keep the others from theirs, so that reason is added last: R5.17.
         if !plan.waiting.is_empty() {
             plan.allocations.clear();
             plan.needed_count = 0;
@@ -572,6 +578,7 @@ impl Ledger {
         else {
             return vec![Condition::Never];
         };
+
         let empty = Holdings::default();
         let mut restored = Plan::default();
         let mut families = self.family_plans(
@@ -584,6 +591,7 @@ impl Ledger {
         if unknown || Self::find_fixed_address_without_pool(spec, &families).is_some() {
             return vec![Condition::Never];
         }
+
         let (served, _) = Self::allocatable_ordinals(spec, &families);
         let mut conditions = Vec::new();
         let mut needs_anything = !self
@@ -614,6 +622,7 @@ impl Ledger {
                 });
             }
         }
+
         let waits_for_more = recorded
             .iter()
             .any(|waiting| !matches!(waiting, Waiting::FixedAddressMissing { .. }));

@@ -245,6 +245,7 @@ impl Ledger {
             ))
         };
         let mut together: ReadyPools = self.waiters().pools().filter_map(wanted).collect();
+
         let mut kept_by = Vec::new();
         let mut before = usize::MAX;
         while together.len() < before {
@@ -273,6 +274,7 @@ impl Ledger {
                 stays
             });
         }
+
         if together.is_empty() {
             // A pool may have been dropped because of a candidate before it that was dropped later.
             let wanted = self.waiters().pools().filter_map(wanted);

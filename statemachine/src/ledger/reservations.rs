@@ -69,6 +69,7 @@ fn check_spec(mode: Mode, spec: &ReserveSpec) -> Result<(), Rejection> {
         ));
     }
     check_lengths(spec)?;
+
     let pools: BTreeSet<&Name> = spec.pools.iter().collect();
     if pools.len() < spec.pools.len() {
         return Err(malformed(
@@ -86,6 +87,7 @@ fn check_spec(mode: Mode, spec: &ReserveSpec) -> Result<(), Rejection> {
             "a list without duplicate addresses",
         ));
     }
+
     let of = |family| {
         spec.fixed
             .iter()

@@ -47,10 +47,12 @@ impl Ledger {
             },
             _ => request.clone(),
         };
+
         let cooled = self.holders().cooling_addresses_of(request.owner);
         if let Some(found) = self.find_own_closed_address(request, &cooled) {
             return Some(found);
         }
+
         let headroom_of = match request.owner {
             OwnerKey::Reservation(id) => Some(id),
             _ => None,
@@ -63,6 +65,7 @@ impl Ledger {
             tails: &tails,
             cooled: &cooled,
         };
+
         for pass in Pass::ALL {
             let headroom = if pass == Pass::Clear {
                 request.headroom

@@ -35,6 +35,7 @@ impl Ledger {
         bounded("unreadyShare", put.unready_share.map(u64::from), 1, 100)?;
         bounded("entryChanges", put.entry_changes.map(u64::from), 1, 65_536)?;
         bounded("lostPodAge", put.lost_pod_age, 0, MAX_LOST_POD_AGE)?;
+
         let old = self.tables().settings();
         let settings = Settings {
             policy: put.policy.unwrap_or(old.policy),
@@ -50,6 +51,7 @@ impl Ledger {
         if settings == *old {
             return Ok(Outcome::default());
         }
+
         let left = if put.force {
             0
         } else {
@@ -62,6 +64,7 @@ impl Ledger {
                 placed: count(self.tables().placements().len()),
             });
         }
+
         self.set_settings(&settings);
         self.run_placement_pass();
         Ok(Outcome::default())

@@ -238,6 +238,7 @@ impl Ledger {
             Action::Withhold(withhold) => withhold.addresses.iter().copied().collect(),
             _ => BTreeSet::new(),
         };
+
         let held = |address| {
             let holder = tables.grants().get(&address)?.holder;
             self.withheld_from(address, &holder)
@@ -323,6 +324,7 @@ impl Ledger {
             Extended::ADDRESSES_MAX,
             "addresses",
         )?;
+
         let name = &put.name;
         let revision = self.now.revision;
         let outcome = self.put_node(source, put)?;
@@ -334,6 +336,7 @@ impl Ledger {
         {
             return Ok(outcome);
         }
+
         if addresses.is_empty() {
             self.remove::<NodeAddresses>(name);
         } else {
@@ -344,6 +347,8 @@ impl Ledger {
                 },
             );
         }
+
+        // If only the addresses have changed, no `Put` has been emitted yet: R25.6.
         if let Some(row) = self
             .tables()
             .nodes()

@@ -240,6 +240,7 @@ impl Ring {
                 wrong.push(format!("{} is in the wrong level of a ring", node.name));
             }
         }
+
         let listed = self
             .members
             .iter()
@@ -251,6 +252,7 @@ impl Ring {
                 self.levels.len()
             ));
         }
+
         let open = |(rank, seat): (usize, &u32)| rank == 0 && self.members[*seat].room;
         let points = expected.iter().flat_map(|(hash, sharers)| {
             sharers
@@ -261,6 +263,7 @@ impl Ring {
         if !self.circle.iter().eq(points) || self.circle.count_inconsistent_buckets() > 0 {
             wrong.push("the points of a ring are not those of its Nodes".to_owned());
         }
+
         for (seat, member) in self.members.iter() {
             let owned = expected
                 .values()

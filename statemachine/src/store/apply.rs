@@ -61,15 +61,18 @@ impl Store {
                 Ok(change(ledger))
             }
         })?;
+
         let bounds = {
             let ledger = self.ledger.read();
             writer.encode_rows(&ledger, &applied)?;
             bounds(&ledger)
         };
+
         let mut meta = self.meta();
         let before = meta.history;
         meta.position = Some(position.to_vec());
         meta.rules = self.ledger.read().tables().clock().rules;
+
         let disk = self.disk.read();
         let views = self.views.lock();
         let mut staged = StagedBatch::new(&disk, &views);
@@ -90,6 +93,7 @@ impl Store {
         )?;
         staged.commit(&meta, &mut writer.buffer)?;
         drop(audit);
+
         self.has_trim_backlog
             .store(writer.feed.has_trim_backlog, Ordering::Relaxed);
         self.trimmed.fetch_add(lost, Ordering::Relaxed);

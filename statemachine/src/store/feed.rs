@@ -116,6 +116,7 @@ impl Feed {
         let most = bounds.total - meta.history.count().min(bounds.rows);
         // A change has up to two records.
         let mut lost = trail.trim(staged, bounds.since, most, TRIM_MIN.max(2 * steps))?;
+
         let kept_from = meta.history.first;
         let budget = TRIM_MIN.max(steps);
         self.has_trim_backlog = trail.exceeds_bounds(bounds.since, most);
@@ -131,6 +132,7 @@ impl Feed {
             } else {
                 lost += u64::from(change.at >= bounds.since);
             }
+
             let begin = self.oldest[0].revision;
             let end = self.oldest[self.oldest.len() - 1].revision;
             meta.history.first += 1;
@@ -139,6 +141,7 @@ impl Feed {
                 self.oldest.clear();
             }
         }
+
         // Records that the trail has just received are trimmed by the next entry, or each write to
         // a full history would cost two.
         let dropped = meta.history.first - kept_from;

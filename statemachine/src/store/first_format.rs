@@ -163,6 +163,7 @@ pub fn convert(
             .get(META)?
             .ok_or_else(|| StoreError::Damaged("the store is empty".to_owned()))?;
         let (position, digest, count, history, _): Record = decode(Kind::Meta, META, &record)?;
+
         let old = read_rows(&tree)?;
         let mut buffer = Vec::new();
         let mut digest_of = |rows: &Rows| {
@@ -175,6 +176,7 @@ pub fn convert(
                 "the rows do not match their digest".to_owned(),
             ));
         }
+
         let new = convert_rows(&old)?;
         // The changes have kept their layout. Their index has not, and is built again by the first
         // entry.
@@ -191,6 +193,7 @@ pub fn convert(
             meta,
             revision: history.last(),
         };
+
         let rows = new
             .iter()
             .flat_map(|(key, row)| split_into_parts(key, row))

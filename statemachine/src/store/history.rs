@@ -192,6 +192,7 @@ impl Store {
         if search.before == Some(0) {
             return Ok(Vec::new());
         }
+
         let (found, open, orphans, unended) = Default::default();
         let mut pairing = IntervalBuilder {
             search,
@@ -200,6 +201,7 @@ impl Store {
             orphans,
             unended,
         };
+
         let disk = self.disk.read();
         let mut block = Vec::<Change>::new();
         let mut reached = self.history_extent().next;
@@ -227,6 +229,7 @@ impl Store {
                 .for_each(|record| pairing.add(record));
             reached = revision;
         }
+
         if !search.is_recent {
             self.walk_trail(&disk, search_key, reached, |record| pairing.add(record))?;
         }

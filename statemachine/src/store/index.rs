@@ -241,6 +241,7 @@ pub(super) fn stage_updates(
             work.merge(level, due * STEP_PIECES)?;
         }
     }
+
     if meta.history.next - meta.indexed < RUN_CHANGES {
         return Ok(());
     }
@@ -255,6 +256,7 @@ pub(super) fn stage_updates(
             all.partition_point(|(_, revision)| *revision < run.begin.max(meta.history.first));
         let to = all.partition_point(|(_, revision)| *revision < run.end());
         meta.indexed = run.end();
+
         let mut pairs = all[from.min(to)..to].to_vec();
         pairs.sort_unstable();
         for piece in pairs.chunks(PIECE_PAIRS) {

@@ -40,6 +40,7 @@ impl Store {
     ) -> Result<SnapshotInfo, StoreError> {
         self.empty_feed()?;
         let before = self.meta();
+
         // The next change has to be the first of a run of the index.
         let revision = (before.history.last() + raise).next_multiple_of(RUN_CHANGES);
         let next = revision + 1;
@@ -53,6 +54,7 @@ impl Store {
             indexed: next,
             rules: before.rules,
         };
+
         let mut records = Vec::new();
         let mut buffer = Vec::new();
         for (key, row) in self.read(|ledger| restored_rows(ledger.tables(), revision)) {
@@ -65,6 +67,7 @@ impl Store {
                 .wrapping_add(row_digest(&stored, &value, &mut buffer));
             records.extend(split_into_parts(&stored, &value));
         }
+
         let mut head = self.history_head()?;
         let from = self.read(|ledger| ledger.tables().clock().time);
         // A ledger that never had an entry has no time, and its loss is the beginning of the
@@ -80,6 +83,7 @@ impl Store {
                 resumes: revision,
             });
         }
+
         let head = trail::encode(&head)?;
         let disk = self.disk.read();
         let trail = split_into_parts(&[TRAIL], &head)

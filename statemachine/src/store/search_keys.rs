@@ -95,6 +95,7 @@ fn for_each_owner(event: &Event, text: &mut String, mut each: impl FnMut(&str)) 
         put(text);
         each(text);
     };
+
     match event {
         Event::Granted { holder, .. } | Event::Released { holder, .. } => {
             one(&|text| push_holder(holder, text));

@@ -106,6 +106,7 @@ impl Authority {
             messages.push(format!("{AUTHORITY}: created"));
             return Ok(messages);
         };
+
         let key = current.parse_certificate()?.subject_key_id;
         let is_reissued = |files: &&Files| {
             let issued = files
@@ -120,6 +121,7 @@ impl Authority {
                 "{AUTHORITY}: rotation complete; the previous CA is no longer trusted"
             ));
         }
+
         if let Some(next) = &self.next {
             let trusts = |files: &&Files| {
                 files
@@ -139,6 +141,7 @@ impl Authority {
                 "{AUTHORITY}: rotation started; the new CA is now trusted; run this again after an hour"
             ));
         }
+
         Ok(messages)
     }
 

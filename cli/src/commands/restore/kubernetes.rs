@@ -197,6 +197,7 @@ impl Replicas {
             .get(name)
             .await
             .map_err(api_error(&what))?;
+
         let noted = || {
             set.annotations()
                 .get(REPLICAS_ANNOTATION)?
@@ -212,6 +213,7 @@ impl Replicas {
         let size = size.ok_or_else(|| {
             Failure::Refused(format!("{what} has 0 replicas: scale it back up first"))
         })?;
+
         let container = set
             .spec
             .template
@@ -228,6 +230,7 @@ impl Replicas {
             });
         let container =
             container.ok_or_else(|| Failure::Refused(format!("{what} has no port named grpc")))?;
+
         Ok(Replicas {
             client,
             namespace: namespace.clone(),
@@ -489,6 +492,7 @@ impl Replicas {
             readiness_probe: None,
             ..self.container.0.clone()
         };
+
         let template = &self.set.spec.template;
         let mut spec = PodSpec {
             containers: vec![container],
@@ -497,6 +501,7 @@ impl Replicas {
             termination_grace_period_seconds: Some(1),
             ..template.spec.clone().unwrap_or_default()
         };
+
         let claim = PersistentVolumeClaimVolumeSource {
             claim_name: format!("{VOLUME}-{replica}"),
             read_only: None,
@@ -507,6 +512,7 @@ impl Replicas {
             ..Volume::default()
         };
         spec.volumes.get_or_insert_default().push(volume);
+
         let annotations = template
             .metadata
             .as_ref()

@@ -105,6 +105,7 @@ impl BgpController {
             for event in batch {
                 self.handle_node_event(event);
             }
+
             let Some(objects) = self.policies.objects.as_ref().filter(|_| self.has_nodes) else {
                 continue;
             };
@@ -113,6 +114,7 @@ impl BgpController {
                     .put_speakers(self.source, self.index.take_changes());
                 needs_reports = true;
             }
+
             // A new leader does not report on the Secret before it has tried to read it.
             let was_asked = self.index.passwords().is_some() || self.secret_failure.is_some();
             if was_asked && std::mem::take(&mut needs_reports) {

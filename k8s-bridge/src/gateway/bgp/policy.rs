@@ -50,6 +50,7 @@ impl Policy {
             problems: Vec::new(),
             unsupported: Vec::new(),
         };
+
         let spec = &object.data["spec"];
         reader.record_unsupported("spec", spec, |field, value| match field {
             "nodeSelector" | "localASN" | "advertisements" | "bgpPeers" => true,
@@ -62,6 +63,7 @@ impl Policy {
             &spec["advertisements"],
             |field, _| field == "egress",
         );
+
         let selector = reader.read_selector(&spec["nodeSelector"]);
         let local_asn = reader.read_asn("spec.localASN", &spec["localASN"]);
         let mut peers = reader.read_peers(&spec["bgpPeers"]);
@@ -71,6 +73,7 @@ impl Policy {
             .iter_mut()
             .filter(|it| it.asn == local_asn && it.ttl == 1)
             .for_each(|it| it.ttl = u8::MAX.into());
+
         Policy {
             created: object
                 .metadata
@@ -201,6 +204,7 @@ impl Reader {
             "bfd" => value["enabled"].as_bool() == Some(false),
             _ => false,
         });
+
         let asn = self.read_asn(&format!("{at}.asn"), &peer["asn"]);
         let port = self.read_number(
             &format!("{at}.port"),
@@ -214,6 +218,7 @@ impl Reader {
             u8::MAX.into(),
             Some(1),
         );
+
         let address = peer["address"]
             .as_str()
             .and_then(|text| text.parse::<IpAddr>().ok());
@@ -224,6 +229,7 @@ impl Reader {
             let allowed = "a unicast IPv4 or IPv6 address; IPv6 link-local peers are not supported";
             self.reject_field(&format!("{at}.address"), &peer["address"], allowed);
         }
+
         Some(BgpPeer {
             address: address?,
             port,

@@ -242,6 +242,7 @@ fn authenticated_condition(
         let message = format!("cannot read Secret {name}, so sessions keep their passwords: {why}");
         return Some(bad(ConditionReason::SECRET_UNREADABLE, message));
     }
+
     let passwords = passwords?;
     let mut missing = Vec::new();
     let mut too_long = Vec::new();
@@ -254,6 +255,7 @@ fn authenticated_condition(
             Some(_) => {}
         }
     }
+
     Some(if !too_long.is_empty() {
         let keys = join_truncated(&too_long, ", ");
         let message =

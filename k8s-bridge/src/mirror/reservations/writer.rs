@@ -134,6 +134,7 @@ impl Reservations {
             Owner::Nobody => Some(None),
             Owner::Unchanged => None,
         };
+
         let there = match (there, owner) {
             (None, None) => return Ok(()),
             (None, Some(owner)) => {
@@ -152,6 +153,7 @@ impl Reservations {
             }
             (Some(there), _) => there,
         };
+
         complete(
             &mut status,
             &there.status,

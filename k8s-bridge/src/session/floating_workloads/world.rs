@@ -165,6 +165,7 @@ impl World {
             }
             Step::Upgrade | Step::Wait(_) | Step::Settle => {}
         }
+
         self.write_stateful_sets();
         self.write_pods().await;
     }

@@ -22,6 +22,7 @@ fn spec_schema() -> Value {
     });
     let several =
         |items: Value| json!({"type": "array", "maxItems": EGRESS_ITEMS_MAX, "items": items});
+
     let mut bandwidth = object(&["rate", "burst"], json!({"rate": text(), "burst": text()}));
     bandwidth["x-kubernetes-validations"] = json!([
         cel_rule(
@@ -33,6 +34,7 @@ fn spec_schema() -> Value {
             "burst must be a quantity, such as 200M"
         ),
     ]);
+
     let mut spec = object(
         &["appliedTo"],
         json!({
@@ -72,6 +74,7 @@ pub(super) fn definition() -> Value {
         int64(),
         "Raft term of the leader that recorded the agents' reports in this status.",
     );
+
     let status = object(
         &[],
         json!({
@@ -89,6 +92,7 @@ pub(super) fn definition() -> Value {
             "holdfast": state,
         }),
     );
+
     // Antrea's columns come first and in its order, so that scripts find them.
     let columns = json!([
         {
@@ -111,6 +115,7 @@ pub(super) fn definition() -> Value {
         })),
         wide_column(condition_column("Message", ConditionType::Ready, "message", "Nodes that host the egress IPs, or why none does")),
     ]);
+
     let names = Names {
         kind: "Egress",
         plural: "egresses",

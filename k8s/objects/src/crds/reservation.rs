@@ -73,6 +73,7 @@ fn status_schema() -> Value {
     });
     let phase = "Pending: no address is reserved yet. Partial: some addresses are reserved. Granted: all addresses \
          are reserved. Releasing: no address is needed any more, but some are still held.";
+
     object(
         &[],
         json!({

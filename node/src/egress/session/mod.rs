@@ -210,6 +210,7 @@ impl Session {
             Input::Timer => {}
             Input::Probe => self.probe_peers(),
         }
+
         self.update_long_ips();
         self.grant_lease();
         self.outputs.extend(
@@ -224,6 +225,7 @@ impl Session {
                 .into_iter()
                 .map(Output::Discarded),
         );
+
         let has_shutdown_ack = self.has_shutdown_ack && self.fence.is_committed();
         if has_shutdown_ack
             || self

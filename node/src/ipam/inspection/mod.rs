@@ -292,6 +292,7 @@ fn check_order(conf_dir: &Path, ours: &str) -> Option<String> {
             "Cilium disables other networks: set cni.exclusive=false in its chart, and remove {renamed}"
         ));
     }
+
     for (name, path) in list_foreign_networks(conf_dir)
         .into_iter()
         .take_while(|(name, _)| name.as_str() < ours)
@@ -306,6 +307,7 @@ fn check_order(conf_dir: &Path, ours: &str) -> Option<String> {
         let multus = [&network, &network["plugins"][0]]
             .into_iter()
             .find(is_multus);
+
         let path = path.display();
         if text.contains(Ipam::TYPE) || text.contains(ours) {
             // Thin Multus copies the default network when its Pod starts.
@@ -318,6 +320,7 @@ fn check_order(conf_dir: &Path, ours: &str) -> Option<String> {
                 format!("{path} has an outdated copy of {ours}: restart this Node's Multus Pod")
             });
         }
+
         let Some(multus) = multus else {
             return Some(format!(
                 "{path} sorts before {ours}, so new Pods get their IPs from that network: give yours a name that \

@@ -73,6 +73,7 @@ impl KernelTable {
                     .filter(|_| chain.get_string(NFTA_CHAIN_TABLE) == Some(table.name()))?;
                 Some((name, (parse_hook_comment(chain), Vec::new())))
             })?);
+
         for (chain, digest) in dump_rules(netlink, table, |rule| {
             Some(parse_comment(rule, NFTA_RULE_USERDATA))
         })? {
@@ -83,6 +84,7 @@ impl KernelTable {
                 .1
                 .push(digest.unwrap_or_default());
         }
+
         let sets = NfTablesMessage::GetSet(SetMessage {
             attributes: vec![SetAttribute::Table(table.name())],
         });
@@ -101,6 +103,7 @@ impl KernelTable {
                 present.sets.insert(set, Elements::new());
                 continue;
             }
+
             let all = dump_elements(netlink, table, &set, parse_element)?;
             // Where one interval ends and the next begins, the start counts.
             let (mut elements, starts): (Elements, Elements) =

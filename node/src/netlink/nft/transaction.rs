@@ -347,6 +347,7 @@ impl Transaction {
                 .comment()
                 .map(|text| ChainAttribute::UserData(encode_comment(&text))),
         );
+
         if let Some(hook) = &chain.hook {
             let (kind, number, priority, link) = match hook {
                 Hook::Filter(number, priority) => ("filter", (*number).into(), *priority, None),
@@ -365,6 +366,7 @@ impl Transaction {
                     Some(link.clone()),
                 ),
             };
+
             let mut hook = vec![
                 nft::Hook::Number(number),
                 nft::Hook::Priority(priority.cast_unsigned()),
@@ -375,6 +377,7 @@ impl Transaction {
                 ChainAttribute::Hook(hook),
             ]);
         }
+
         self.push(
             id,
             name,

@@ -325,6 +325,7 @@ impl Waiters {
                 .filter_map(|(_, of)| first(of))
                 .min()
         };
+
         let in_pools = self
             .freed_in
             .iter()
@@ -340,6 +341,7 @@ impl Waiters {
             );
             [count, run]
         });
+
         let free = |address: &&IpAddr| {
             let mut pools = self.freed_in.iter();
             pools.any(|pool| {
@@ -353,10 +355,12 @@ impl Waiters {
             .iter()
             .filter(free)
             .map(|address| self.by_watch.get(&Watch::Address(*address)).and_then(first));
+
         let of_namespaces = self.freed_shares.iter().map(|(pool, namespace)| {
             let watches = |count| Watch::Share(pool.clone(), namespace.clone(), count);
             up_to(watches(0), watches(shares.remaining_quota(pool, namespace)))
         });
+
         in_pools
             .chain(addresses)
             .chain(of_namespaces)

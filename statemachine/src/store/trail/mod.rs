@@ -83,6 +83,7 @@ impl Trail {
             self.is_head_changed = true;
             return Ok(());
         }
+
         for record in Record::from_change(change) {
             let group = record.group();
             let id = group.id();
@@ -101,6 +102,7 @@ impl Trail {
             queue.next += 1;
             self.queues.put(id, queue);
             self.changed.insert(id);
+
             staged.put(&place.key(), Some(&encode(&record)?), None)?;
             if let Some(address) = record.subject.address() {
                 staged.put(

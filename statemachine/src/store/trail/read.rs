@@ -127,6 +127,7 @@ impl Store {
                 }
             }
         }
+
         found.retain(|((revision, _), _)| *revision < before);
         found.sort_unstable();
         for (order, place) in found.into_iter().rev() {

@@ -62,6 +62,7 @@ fn build_request(call: &Call, pools: Vec<String>) -> Result<Add, Error> {
         };
         argument(key).map(str::to_owned).ok_or_else(missing)
     };
+
     let mut requested = Vec::new();
     for text in argument("IP").into_iter().flat_map(|list| list.split(',')) {
         requested.push(parse_address(
@@ -81,6 +82,7 @@ fn build_request(call: &Call, pools: Vec<String>) -> Result<Add, Error> {
     }
     requested.sort_unstable();
     requested.dedup();
+
     Ok(Add {
         id: Call::attachment()?,
         pod: Pod {
