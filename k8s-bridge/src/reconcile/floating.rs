@@ -1,6 +1,5 @@
 //! Keeps the ledger's record of a Pod with floating IPs current.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -13,8 +12,6 @@ use holdfast_k8s_translate::{ObjectLookup, floating, pod_is_gone};
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Family, Ledger, Name, Waiting};
-use parking_lot::Mutex;
-use tokio::time::Instant;
 use tracing::debug;
 
 use super::reconciler::Reconciler;
@@ -24,26 +21,6 @@ use crate::events::floating::UNSUPPORTED;
 /// ordinal keeps the IP that its Pod got first, which may lie outside the block.
 const TEMPLATE_WAIT: Duration = Duration::from_secs(2);
 const TEMPLATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The Pods that ask for more than their reservations, each with its UID and since when.
-#[derive(Default)]
-pub(super) struct TemplateWaits(Mutex<BTreeMap<Key, (Name, Instant)>>);
-
-impl TemplateWaits {
-    /// How long a Pod has waited. The first call begins its wait.
-    fn measure_wait(&self, pod: &Key, uid: &Name) -> Duration {
-        let mut all = self.0.lock();
-        if let Some((_, since)) = all.get(pod).filter(|(waiting, _)| waiting == uid) {
-            return since.elapsed();
-        }
-        all.insert(pod.clone(), (uid.clone(), Instant::now()));
-        Duration::ZERO
-    }
-
-    pub(super) fn remove(&self, pod: &Key) {
-        self.0.lock().remove(pod);
-    }
-}
 
 /// Whether a StatefulSet asks for the same floating IPs for an ordinal as this Pod.
 fn matches_template(pod: &Pod, set: &StatefulSet, ordinal: u32) -> bool {

@@ -3,7 +3,6 @@
 //! A wrong decision never gives an IP two hosts: the gateway assigns it to the next Node only after
 //! the previous one has released it, or its lease has expired.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -16,61 +15,13 @@ use holdfast_statemachine::command::{Kubelet, OwnerRef, ReleaseGrant};
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::{Action, Name};
 use jiff::Timestamp;
-use parking_lot::Mutex;
 use tracing::info;
 
+use super::floating_waits::Claim;
 use super::reconciler::Reconciler;
 
 /// How often a terminating Pod is checked. No watch reports that its deletion has become overdue.
 const OVERDUE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// What makes two Pods of a Namespace compete for one IP.
-#[derive(PartialEq)]
-struct Claim {
-    identity: Option<Name>,
-    fixed: Vec<IpAddr>,
-}
-
-impl Claim {
-    /// `None` if any IP will do for the Pod.
-    fn from_request(float: &Float) -> Option<Claim> {
-        let identity = float.identity.as_ref().map(|it| it.name.clone());
-        let fixed = float.addresses.clone();
-        (identity.is_some() || !fixed.is_empty()).then_some(Claim { identity, fixed })
-    }
-
-    fn competes_with(&self, other: &Claim) -> bool {
-        (self.identity.is_some() && self.identity == other.identity)
-            || self.fixed.iter().any(|it| other.fixed.contains(it))
-    }
-}
-
-/// The Pods that run, and wait for a particular floating IP.
-#[derive(Default)]
-pub(super) struct WaitingRivals(Mutex<BTreeMap<Key, Claim>>);
-
-impl WaitingRivals {
-    pub(super) fn remove(&self, pod: &Key) {
-        self.0.lock().remove(pod);
-    }
-
-    /// Returns whether that is a change.
-    fn insert(&self, pod: &Key, claim: Claim) -> bool {
-        let mut all = self.0.lock();
-        let is_new = all.get(pod) != Some(&claim);
-        all.insert(pod.clone(), claim);
-        is_new
-    }
-
-    fn find_rival(&self, namespace: &Name, claim: &Claim) -> Option<Key> {
-        self.0
-            .lock()
-            .range(Key::pod(namespace, &Name::default())..)
-            .take_while(|(pod, _)| pod.namespace == *namespace)
-            .find(|(_, other)| claim.competes_with(other))
-            .map(|(pod, _)| pod.clone())
-    }
-}
 
 impl Reconciler {
     /// The releases of a Pod that must have no floating IP now. `None` if it may have them.

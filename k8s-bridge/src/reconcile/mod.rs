@@ -4,6 +4,7 @@
 //!   Node is ready. `import` adds the addresses that Pods have from another IPAM. `ipam_claims`
 //!   decides which IPs a claim requests, and `retained_pods` whether a Pod's IPs outlive it.
 //!   `floating` requests a Pod's floating IPs, and `floating_rivals` takes them away early.
+//!   `floating_waits` remembers the Pods that wait for one.
 //! - Before any allocation: `recorded` sets aside the IPs that returning objects record, and
 //!   `named_addresses` and `service_withholding` withhold those that other objects name, and
 //!   `service_addresses` reads those of a Service.
@@ -28,6 +29,7 @@ mod confirmed;
 mod desired;
 mod floating;
 mod floating_rivals;
+mod floating_waits;
 mod import;
 mod ipam_claims;
 mod lost_pods;

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use super::floating::TemplateWaits;
-use super::floating_rivals::WaitingRivals;
+use super::floating_waits::{TemplateWaits, WaitingRivals};
 use super::pod_checks::PodChecks;
 use super::readiness::Readiness;
 use super::service_addresses::AddressesByService;
