@@ -163,17 +163,9 @@ impl Explainer<'_> {
             .filter(|to| !self.are_floating_peers(&route.source, *to))
             .and_then(|to| self.find_exemption(node, address, to));
         let rule = self.find_rule_state(node, address);
-        let tunnel = match self.health.latest_report(node) {
-            _ if exempt.is_some() || egress_node.is_empty() || egress_node == &**node => "unused",
-            Some(health) if health.reached.iter().any(|peer| peer == egress_node) => "up",
-            _ if self
-                .health
-                .unreachable_peers(node, self.now)
-                .contains(&egress_node) =>
-            {
-                "down"
-            }
-            _ => "unknown",
+        let tunnel = match exempt {
+            Some(_) => "unused",
+            None => self.describe_tunnel(node, egress_node),
         };
 
         let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
@@ -227,16 +219,14 @@ impl Explainer<'_> {
             );
         }
 
+        // A floating IP's name in the routes is not that of an Egress.
+        let shown = egress.filter(|name| !is_floating_owner(name));
         let mut path = v1::EgressPath {
             pod_address: address.to_string(),
             verdict,
             rule: rule.name().to_owned(),
             tunnel: tunnel.to_owned(),
-            egress: if is_floating_owner(&route.egress) {
-                String::new()
-            } else {
-                route.egress
-            },
+            egress: shown.unwrap_or_default().to_string(),
             destinations: route.destinations,
             ..v1::EgressPath::default()
         };
@@ -265,6 +255,23 @@ impl Explainer<'_> {
             }
         }
         path
+    }
+
+    /// The value of `EgressPath.tunnel`.
+    fn describe_tunnel(&self, node: &Name, egress_node: &str) -> &'static str {
+        if egress_node.is_empty() || node == egress_node {
+            return "unused";
+        }
+
+        let report = self.health.latest_report(node);
+        let unreachable = self.health.unreachable_peers(node, self.now);
+        if report.is_some_and(|health| health.reached.iter().any(|peer| peer == egress_node)) {
+            "up"
+        } else if unreachable.contains(&egress_node) {
+            "down"
+        } else {
+            "unknown"
+        }
     }
 
     /// The verdict for a Pod on `node` whose traffic has an egress IP as its `source`.

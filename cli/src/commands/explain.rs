@@ -433,10 +433,10 @@ mod tests {
             paths,
             ..Default::default()
         };
-        join_pod_egress(
-            found(items),
-            Some(("shop/web".parse().expect("a name"), egress)),
-        )
+
+        let mut items = found(items).into_iter().map(Explained::from).collect();
+        find_or_add_pod(&mut items, &"shop/web".parse().expect("a name")).egress = Some(egress);
+        items
     }
 
     #[test]

@@ -9,15 +9,19 @@ use super::{floating, record, steering};
 
 /// Warns of each invalid annotation that the object's translation has not reported. Call it last.
 pub(super) fn warn_of_unreported_values(object: &Object, diagnostics: &mut Diagnostics) {
-    let mut places = vec![("metadata", object.metadata(), Site::Object(object.kind()))];
+    let metadata = object.metadata();
+    let mut places = vec![(
+        "metadata",
+        &metadata.annotations,
+        Site::Object(object.kind()),
+    )];
     if let Object::StatefulSet(set) = object {
-        let template = &set.spec.template.metadata;
+        let template = &set.spec.template.metadata.annotations;
         places.push(("spec.template.metadata", template, Site::PodTemplate));
     }
 
-    for (at, metadata, site) in places {
-        let applicable = metadata
-            .annotations
+    for (at, all, site) in places {
+        let applicable = all
             .iter()
             .filter(|(key, _)| annotations::is_supported_at(key, site));
         for (key, value) in applicable {

@@ -303,6 +303,7 @@ pub fn translate_among(
         }
         _ => {}
     }
+
     annotation_values::warn_of_unreported_values(object, &mut diagnostics);
     Ok(Translated {
         extension,
@@ -333,24 +334,9 @@ pub fn plan_with_existing_reservations<'a>(
     only_in_term: Option<u64>,
 ) -> Result<Plan, Vec<FieldProblem>> {
     let mut objects: Vec<&Object> = objects.into_iter().collect();
-    objects.sort_by_key(|object| {
-        let metadata = object.metadata();
-        let created = metadata.creation_timestamp;
-        // The name decides only between timestamps: the sort is stable, and keeps the reading order
-        // of the rest.
-        let kind = if is_claim_with_addresses(object) {
-            Kind::Pod
-        } else {
-            object.kind()
-        };
-        (
-            kind,
-            created.is_none(),
-            created,
-            created.map(|_| metadata.name.clone()),
-        )
-    });
+    sort_by_kind_and_age(&mut objects);
     let lookup = ManifestLookup::new(objects.iter().copied(), reserved);
+
     let mut plan = Plan::default();
     let mut problems = BTreeSet::new();
     let mut named = BTreeMap::new();
@@ -427,6 +413,26 @@ pub fn plan_with_existing_reservations<'a>(
     } else {
         Err(problems.into_iter().collect())
     }
+}
+
+fn sort_by_kind_and_age(objects: &mut [&Object]) {
+    objects.sort_by_key(|object| {
+        let metadata = object.metadata();
+        let created = metadata.creation_timestamp;
+        // The name decides only between timestamps: the sort is stable, and keeps the reading order
+        // of the rest.
+        let kind = if is_claim_with_addresses(object) {
+            Kind::Pod
+        } else {
+            object.kind()
+        };
+        (
+            kind,
+            created.is_none(),
+            created,
+            created.map(|_| metadata.name.clone()),
+        )
+    });
 }
 
 /// Moves a Pod after the StatefulSets if it was created with its StatefulSet's current fixed

@@ -202,7 +202,7 @@ pub fn pod_request(pod: &Object, within: &Namespace) -> Result<PodRequest, Vec<F
     pod_request_with_networks(pod, within, &())
 }
 
-/// Like [`pod_wish`](super::pod_wish), with access to the networks that the Pod may join.
+/// Like [`pod_request`], with access to the networks that the Pod may join.
 pub fn pod_request_with_networks(
     pod: &Object,
     within: &Namespace,

@@ -242,7 +242,7 @@ impl Netlink {
     }
 }
 
-/// Joining a group of netfilter changes nothing, and needs NET_ADMIN over the network namespace.
+/// Joining a group of netfilter changes nothing, and needs `NET_ADMIN` over the network namespace.
 fn check_net_admin() -> io::Result<()> {
     let mut socket = Socket::new(protocols::NETLINK_NETFILTER)?;
     socket.bind_auto()?;
