@@ -4,6 +4,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use holdfast_api::v1;
 use holdfast_k8s_status as status;
+use holdfast_statemachine::Source;
+use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::{Key, Ledger, Row, Store, Tables};
 use serde::Serialize;
 
@@ -75,7 +77,25 @@ pub fn list_declarations(ledger: &Ledger) -> Vec<v1::Declaration> {
             digest: declaration_digest(tables, &key, &row),
         })
     };
-    all.filter_map(declaration).collect()
+    all.filter_map(declaration)
+        .chain(list_unbound_floating_pods(ledger))
+        .collect()
+}
+
+/// The Pods of manifests that hold floating IPs themselves, and so have no row of an ordinal.
+fn list_unbound_floating_pods(ledger: &Ledger) -> impl Iterator<Item = v1::Declaration> {
+    let pods = ledger.tables().floating().values();
+    pods.filter(|pod| ledger.bound_to(&pod.namespace, &pod.name).is_none())
+        .filter_map(|pod| {
+            let object = ObjectId::Pod(pod.namespace.clone(), pod.name.clone());
+            let (source, uid) = ledger.recorded(&object)?;
+            matches!(source, Source::Manifests(_)).then(|| v1::Declaration {
+                object: Some(object.to_message()),
+                uid: uid.to_string(),
+                source: source.to_string(),
+                digest: pod.changed.to_string(),
+            })
+        })
 }
 
 /// A digest of a row's declared spec, without the state that the ledger derives. Two releases may
