@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_k8s_translate::annotations::{DELETE_IN_USE, IMPORT, PEER_SOURCE, POOLS, ROUTER_ID};
+use holdfast_k8s_translate::annotations::{DELETE_IN_USE, IMPORT, POOLS, ROUTER_ID};
 use holdfast_test_size::choose_size;
 use holdfast_test_support::{LocalCluster, manifests};
 use proptest::prelude::*;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::reference::annotations::{ALL, Annotation};
 
 /// These are read from the Kubernetes API only.
-const NOT_STORED: [&str; 4] = [IMPORT, DELETE_IN_USE, ROUTER_ID, PEER_SOURCE];
+const NOT_STORED: [&str; 3] = [IMPORT, DELETE_IN_USE, ROUTER_ID];
 const EXPORTED: [&str; 3] = ["IPPool", "ExternalIPPool", "Egress"];
 const TEMPLATE: &str = "Pod template";
 
@@ -379,24 +379,6 @@ proptest! {
             prop_assert_eq!(again.iter().map(count).collect::<Vec<_>>(), pools.iter().map(count).collect::<Vec<_>>());
         }
     }
-}
-
-#[test]
-fn apply_warns_that_it_stores_no_peer_source() {
-    let cluster = LocalCluster::start(1, &[]);
-    let annotations = BTreeMap::from([
-        ("holdfast.dev/floating", "true"),
-        (PEER_SOURCE, "floating-ip"),
-    ]);
-    let spec = json!({"ipRanges": [{"cidr": "10.0.2.0/24"}], "nodeSelector": {}});
-    let files = manifests(&object("ExternalIPPool", "peers", &annotations, &spec).to_string());
-
-    let applied = cluster.holdfast(&["apply", "-f", files.path().to_str().expect("text")]);
-    let warning = applied.expect(0).err;
-    assert!(
-        warning.contains("peers: holdfast.dev/peer-source is not stored"),
-        "{warning}"
-    );
 }
 
 /// A generated object may lack an annotation, so each is also tried alone.

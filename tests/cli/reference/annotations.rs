@@ -111,10 +111,9 @@ pub const ALL: [Annotation; 33] = [
     },
     Annotation {
         name: annotations::PEER_SOURCE,
-        examples: &["pod-ip", "floating-ip"],
+        examples: &["floating-ip"],
         objects: "ExternalIPPool",
-        text: "The source IP with which its Pods reach [each other's floating IPs](../floating-ips.md#let-members-see-each-others-floating-ips). \
-               `holdfast apply` does not store it.",
+        text: "The source IP with which its Pods reach [each other's floating IPs](../floating-ips.md#let-members-see-each-others-floating-ips).",
         default: "`pod-ip`",
         fallback: "the last accepted value",
     },
