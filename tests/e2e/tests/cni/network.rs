@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use holdfast_e2e::cluster::nodes::Cluster;
-use holdfast_e2e::cluster::replicas::chart;
+use holdfast_e2e::cluster::replicas::{chart, checkout};
 use holdfast_e2e::harness::{Api, Kind};
 use holdfast_e2e::lab::host::{Dual, Host, ip};
 use holdfast_e2e::lab::objects::{Objects, condition};
@@ -100,7 +100,7 @@ pub struct Network {
 impl Fixture for Network {
     fn start(directory: PathBuf) -> Network {
         let suite = SUITES.iter().find(|(name, _)| directory.ends_with(name));
-        let (_, cni) = *suite.expect("the LAN is of a suite");
+        let (name, cni) = *suite.expect("the LAN is of a suite");
         Host::Router.shell("../cluster/cni/outside");
 
         let cluster = Cluster::without_nodes(directory);
@@ -111,7 +111,12 @@ impl Fixture for Network {
             },
             cluster,
             cni,
-            checkout: chart(),
+            // That page begins without the gateway, and so without its lease.
+            checkout: if name == OWN_GATEWAY {
+                checkout()
+            } else {
+                chart()
+            },
         };
         match cni {
             Cni::Flannel => {}
