@@ -4,12 +4,18 @@ use std::path::Path;
 
 use holdfast_e2e::tools::Release;
 use holdfast_statemachine::rules::Rules;
-use holdfast_test_support::{command_of, eventually, examples, run};
+use holdfast_test_support::{command_of, copied_examples, eventually, run};
 
 use crate::next::{Mixed, PRESENT, present_build};
 
 /// The CLI of each build reads and writes, whichever build answers.
 fn both_clients_work(mixed: &Mixed, release: Release) {
+    // A release before 0.5.0 has no floating IPs.
+    let files = copied_examples();
+    if release.version < 5 {
+        std::fs::remove_file(files.path().join("70-floating-ips.yaml")).expect("removes");
+    }
+
     for binary in [release.binary(), present_build()] {
         let holdfast = |args: &[&str]| {
             run(command_of(&binary)
@@ -17,7 +23,7 @@ fn both_clients_work(mixed: &Mixed, release: Release) {
                 .env("HOLDFAST_ENDPOINTS", mixed.group.endpoints().join(",")))
             .expect(0)
         };
-        holdfast(&["apply", "-f", examples().to_str().expect("text")]);
+        holdfast(&["apply", "-f", files.path().to_str().expect("text")]);
         holdfast(&["rebalance", "--max-moves=2"]);
         holdfast(&["reservation", "list"]).line("shop/kafka");
     }

@@ -10,7 +10,7 @@ use holdfast_e2e::lab::floating::{
 };
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::{Host, MAIN, NODES, V4, V6};
-use holdfast_e2e::lab::objects::denies;
+use holdfast_e2e::lab::objects::{POOLS, denies};
 use holdfast_e2e::lab::route::{Route, expect_sources, expect_usual_sources};
 use holdfast_e2e::lab::wait::until;
 use holdfast_e2e::tools::Release;
@@ -95,6 +95,48 @@ pub fn the_long_lease_comes_and_goes_without_a_lost_packet(lab: &mut Lab) {
     expect_reason(lab, "may leak with the Node's IP");
     assert!(list_outbound().iter().all(|route| route.udp(1).is_err()));
     lab.agent(NODE).binary = binary();
+}
+
+pub fn this_cli_shows_the_floating_ips_of_the_last_release(lab: &mut Lab) {
+    found_with(lab, Release::LAST);
+    create_set(lab);
+    start_ordinal(lab, POD);
+    expect_working(lab, POD);
+
+    let expect_state = |lab: &Lab, state: &str| {
+        let list = || lab.replicas.items("floating list --node node2");
+        let rows = until(&format!("both IPs are {state}"), list, |rows| {
+            rows.iter().map(|row| &row["state"]).eq([state; 2])
+        });
+
+        for command in [
+            "explain db-0",
+            "explain db",
+            "reservation get db",
+            "node get node2",
+        ] {
+            let items = lab.replicas.items(command);
+            let shown = items
+                .iter()
+                .filter_map(|item| item["floatingIps"].as_array());
+            assert!(shown.flatten().eq(&rows), "{command}: {items:#?}");
+            assert!(
+                !format!("{items:?}").contains("floating:"),
+                "{command}: {items:#?}"
+            );
+        }
+
+        let status = lab.replicas.holdfast("status");
+        assert!(
+            status.contains(&format!("floating IPs: 2 {state}")),
+            "{status}"
+        );
+    };
+    expect_state(lab, "Hosted");
+
+    lab.objects.confine(&POOLS, Some("node1"));
+    expect_reason(lab, "nodeSelector");
+    expect_state(lab, "NotHosted");
 }
 
 fn list_outbound() -> [Route; 2] {

@@ -46,6 +46,7 @@ fn main() -> ExitCode {
     let one_to_one: &[Case<Lab>] = &[
         case!(floating::the_rollback_window_changes_no_traffic_and_an_event_says_how_to_end_it),
         case!(floating::an_old_agent_is_reported_and_its_upgrade_brings_the_ip),
+        case!(floating::this_cli_shows_the_floating_ips_of_the_last_release),
         case!(floating::the_long_lease_comes_and_goes_without_a_lost_packet),
     ];
 
