@@ -42,6 +42,10 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - description: Whether the floating IPs of all Pods work. Empty without floating IPs
+      jsonPath: .status.conditions[?(@.type=="Hosted")].status
+      name: Hosted
+      type: string
     - description: Free addresses left for scaling up
       jsonPath: .status.headroom
       name: Headroom
@@ -50,6 +54,11 @@ spec:
     - description: Details of the Granted condition
       jsonPath: .status.conditions[?(@.type=="Granted")].message
       name: Message
+      priority: 1
+      type: string
+    - description: Why a floating IP does not work
+      jsonPath: .status.conditions[?(@.type=="Hosted")].message
+      name: Hosted-Message
       priority: 1
       type: string
     name: v1beta1
@@ -90,7 +99,7 @@ spec:
                   type: object
                 type: array
               conditions:
-                description: The Accepted and Granted conditions.
+                description: The Accepted and Granted conditions, and Hosted for floating IPs.
                 items:
                   properties:
                     lastTransitionTime:

@@ -627,7 +627,7 @@
       severity: warning
       expr: up{job="holdfast-agent"} == 0
       for: 5m
-      summary: Agent {{ $labels.pod }} is down, so new Pods on its Node get no IP.
+      summary: Agent {{ $labels.pod }} is down, so new Pods on its Node get no IP, and its floating IPs stop.
       remedy: >-
         Check that its Node is up, and read `kubectl -n {{ $labels.namespace }} logs {{ $labels.pod }} --previous`.
       shown_by:

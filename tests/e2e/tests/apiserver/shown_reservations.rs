@@ -79,7 +79,7 @@ async fn a_stateful_set_waits_is_met_grows_and_is_kept_for_an_hour() {
     let (head, row) = columns(&harness, &space, "web");
     assert_eq!(
         head,
-        "NAME PHASE REPLICAS ADDRESSES REASON SINCE RETAINED-UNTIL AGE"
+        "NAME PHASE REPLICAS ADDRESSES REASON SINCE RETAINED-UNTIL AGE HOSTED"
     );
     assert!(
         row[..3] == ["web", "Pending", "5"] && row.contains(&"Exhausted".to_owned()),

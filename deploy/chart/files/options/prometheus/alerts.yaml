@@ -233,13 +233,21 @@ spec:
           annotations:
             summary: "{{ $value }} IP(s) are used by several running Pods."
             description: "Find the Pods by their DuplicateAddress Events, and delete all but one."
+        - alert: HoldfastFloatingIPDown
+          expr: max by (namespace) (holdfast_bridge_floating_ip_faults) > 0
+          for: 2m
+          labels:
+            severity: critical
+          annotations:
+            summary: "{{ $value }} floating IP(s) of running Pods do not work."
+            description: "Run `holdfast floating list --kubernetes`, and read the reason of each IP that is NotHosted. If the Node is dead, delete its Pod by force, so that the IP can move. Otherwise look for a missing or withdrawn agent, another host with that IP, a CNI that bypasses the gateway, or a pool that was deleted or closed."
         - alert: HoldfastAgentDown
           expr: up{job="holdfast-agent"} == 0
           for: 5m
           labels:
             severity: warning
           annotations:
-            summary: "Agent {{ $labels.pod }} is down, so new Pods on its Node get no IP."
+            summary: "Agent {{ $labels.pod }} is down, so new Pods on its Node get no IP, and its floating IPs stop."
             description: "Check that its Node is up, and read `kubectl -n {{ $labels.namespace }} logs {{ $labels.pod }} --previous`."
         - alert: HoldfastAgentWithoutSession
           expr: holdfast_agent_session == 0
