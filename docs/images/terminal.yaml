@@ -1,4 +1,4 @@
-# The cluster in the README's picture: two Nodes, a StatefulSet with its three Pods, and two Egresses.
+# The cluster in the README's picture: two Nodes, a StatefulSet whose three Pods have floating IPs, and an Egress.
 # `cargo xtask screenshot` runs `holdfast dev` on a copy of this file.
 apiVersion: v1
 kind: Node
@@ -11,31 +11,22 @@ metadata: {name: node-2, labels: {kubernetes.io/os: linux}}
 status: {conditions: [{type: Ready, status: "True"}]}
 ---
 apiVersion: crd.antrea.io/v1beta1
-kind: IPPool
-metadata: {name: lan}
-spec:
-  ipRanges: [{start: 10.88.100.10, end: 10.88.100.250}]
-  subnetInfo: {gateway: 10.88.0.1, prefixLength: 16}
----
-apiVersion: crd.antrea.io/v1beta1
 kind: ExternalIPPool
-metadata: {name: lan}
+metadata: {name: lan, annotations: {holdfast.dev/floating: "true"}}
 spec:
   ipRanges: [{start: 10.88.200.10, end: 10.88.200.19}]
   nodeSelector: {}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata:
-  name: db
-  annotations: {holdfast.dev/headroom: "2"}
+metadata: {name: db}
 spec:
   replicas: 3
   selector: {matchLabels: {app: db}}
   template:
     metadata:
       labels: {app: db}
-      annotations: {ipam.antrea.io/ippools: lan}
+      annotations: {holdfast.dev/floating-ip-pools: lan}
     spec:
       containers: [{name: db, image: "busybox:1.37"}]
 ---
@@ -44,7 +35,7 @@ kind: Pod
 metadata:
   name: db-0
   labels: {app: db}
-  annotations: {ipam.antrea.io/ippools: lan}
+  annotations: {holdfast.dev/floating-ip-pools: lan}
   ownerReferences: [{apiVersion: apps/v1, kind: StatefulSet, name: db, uid: default/db, controller: true}]
 spec: {nodeName: node-1, containers: [{name: db, image: "busybox:1.37"}]}
 status: {phase: Running}
@@ -54,7 +45,7 @@ kind: Pod
 metadata:
   name: db-1
   labels: {app: db}
-  annotations: {ipam.antrea.io/ippools: lan}
+  annotations: {holdfast.dev/floating-ip-pools: lan}
   ownerReferences: [{apiVersion: apps/v1, kind: StatefulSet, name: db, uid: default/db, controller: true}]
 spec: {nodeName: node-2, containers: [{name: db, image: "busybox:1.37"}]}
 status: {phase: Running}
@@ -64,17 +55,10 @@ kind: Pod
 metadata:
   name: db-2
   labels: {app: db}
-  annotations: {ipam.antrea.io/ippools: lan}
+  annotations: {holdfast.dev/floating-ip-pools: lan}
   ownerReferences: [{apiVersion: apps/v1, kind: StatefulSet, name: db, uid: default/db, controller: true}]
 spec: {nodeName: node-1, containers: [{name: db, image: "busybox:1.37"}]}
 status: {phase: Running}
----
-apiVersion: crd.antrea.io/v1beta1
-kind: Egress
-metadata: {name: db}
-spec:
-  appliedTo: {podSelector: {matchLabels: {app: db}}}
-  externalIPPool: lan
 ---
 apiVersion: crd.antrea.io/v1beta1
 kind: Egress

@@ -26,6 +26,7 @@ pub enum Prerequisite {
 
 use Prerequisite::{BridgeNetfilter, Ebpf, Faketime, Program, Root};
 
+pub const ARPING: Prerequisite = Program("arping", "arping");
 pub const BIRD: Prerequisite = Program("/usr/sbin/bird", "bird2");
 pub const BUILDAH: Prerequisite = Program("buildah", "buildah");
 pub const CLANG: Prerequisite = Program("clang-19", "clang-19");
@@ -41,8 +42,10 @@ pub const PKILL: Prerequisite = Program("pkill", "procps");
 pub const QEMU: Prerequisite = Program("qemu-system-x86_64", "qemu-system-x86");
 pub const READELF: Prerequisite = Program("readelf", "binutils");
 pub const RUNC: Prerequisite = Program("runc", "runc");
+pub const TCPDUMP: Prerequisite = Program("tcpdump", "tcpdump");
 pub const XZ: Prerequisite = Program("xz", "xz-utils");
-pub const INSTALLABLE: [Prerequisite; 18] = [
+pub const INSTALLABLE: [Prerequisite; 20] = [
+    ARPING,
     BIRD,
     BUILDAH,
     CLANG,
@@ -58,6 +61,7 @@ pub const INSTALLABLE: [Prerequisite; 18] = [
     QEMU,
     READELF,
     RUNC,
+    TCPDUMP,
     XZ,
     Faketime,
     BridgeNetfilter,

@@ -12,8 +12,8 @@ use crate::build;
 const PICTURE: &str = "docs/images/terminal.svg";
 /// Not `deploy/examples`, whose waiting objects would need explaining.
 const MANIFESTS: &str = "docs/images/terminal.yaml";
-/// Marks the Node `node-1` as not ready, when `sed` applies it to the manifests.
-const FAIL_NODE: &str = "/name: node-1/,/Ready/ s/True/False/";
+/// For `sed`: marks the Node `node-1` as not ready, and puts its Pods on the other Node.
+const FAIL_NODE: &str = "/name: node-1/,/Ready/ s/True/False/; /nodeName/ s/-1/-2/";
 
 /// In pixels. A 13 px monospace font is 7.8 px wide.
 const COLUMN_WIDTH: usize = 8;
@@ -68,25 +68,28 @@ fn record_session(sh: &Shell) -> Result<Vec<String>> {
         Ok(format!("$ holdfast {command}\n{printed}\n"))
     };
 
-    let block = query("reservation list")?;
-    let before = query("egress list")?;
+    let floating_before = query("floating list")?;
+    let egress_before = query("egress list")?;
+
     let script = FAIL_NODE;
     cmd!(sh, "sed -i {script} {demo}").run()?;
     output
-        .find(|line| line.contains("moved from Node node-1"))
-        .context("no egress IP failed over")?;
-    let after = query("egress list")?;
+        .find(|line| line.contains("Pod default/db-2"))
+        .context("no floating IP moved")?;
+    let floating_after = query("floating list")?;
+    let egress_after = query("egress list")?;
 
     let start = format!("$ cp {MANIFESTS} demo.yaml; holdfast dev demo.yaml >/dev/null &\n");
     let session = [
         start.as_str(),
-        "# The StatefulSet's three Pods have static IPs, in one block with headroom to grow.",
-        block.as_str(),
-        "# Each egress IP is assigned to one Node.",
-        before.as_str(),
-        "# The Node node-1 fails, and its egress IPs move to node-2.",
+        "# Each Pod of the StatefulSet has a static IP, on the Node where it runs.",
+        floating_before.as_str(),
+        "# The web Pods share one egress IP.",
+        egress_before.as_str(),
+        "# node-1 fails, and its Pods return on node-2. The IPs move, and stay the same.",
         &format!("$ sed -i '{FAIL_NODE}' demo.yaml"),
-        after.as_str(),
+        floating_after.as_str(),
+        egress_after.as_str(),
     ]
     .join("\n");
     Ok(session.lines().map(str::to_owned).collect())

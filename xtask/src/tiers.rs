@@ -6,8 +6,8 @@ use xshell::{Cmd, Shell, cmd};
 
 use crate::prerequisites::Prerequisite::{self, BridgeNetfilter, Ebpf, Faketime, Root};
 use crate::prerequisites::{
-    self, BIRD, BUILDAH, CLANG, CONNTRACK, FRR, IP, IPSET, IPTABLES, JQ, MKFS, NFT, PKILL, QEMU,
-    READELF, RUNC, XZ,
+    self, ARPING, BIRD, BUILDAH, CLANG, CONNTRACK, FRR, IP, IPSET, IPTABLES, JQ, MKFS, NFT, PKILL,
+    QEMU, READELF, RUNC, TCPDUMP, XZ,
 };
 use crate::tools::{self, Tool};
 use crate::{build, dist, image};
@@ -210,6 +210,7 @@ pub const KUBELET: Tier = Tier {
     prerequisites: &[
         Root,
         BridgeNetfilter,
+        ARPING,
         BIRD,
         IP,
         IPTABLES,
@@ -218,6 +219,7 @@ pub const KUBELET: Tier = Tier {
         PKILL,
         READELF,
         RUNC,
+        TCPDUMP,
     ],
     tools: &[
         Tool::Kubernetes,

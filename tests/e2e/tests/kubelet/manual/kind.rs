@@ -13,7 +13,7 @@ pub const CASES: &[Case<KindReader>] = &[case!(
     the_first_example_reaches_a_pod_before_and_after_it_moves
 )];
 
-pub struct KindReader(Reader);
+pub struct KindReader(pub(super) Reader);
 
 impl Fixture for KindReader {
     fn start(directory: PathBuf) -> KindReader {

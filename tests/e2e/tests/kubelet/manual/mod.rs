@@ -4,8 +4,9 @@
 //! Each case begins with an installed controller, and the pages turn on what they need.
 
 mod egress;
+mod install;
 pub mod kind;
-mod readme;
+pub mod quick_start;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -23,8 +24,7 @@ use tempfile::TempDir;
 use crate::multus::add_second_interfaces;
 
 pub const CASES: &[Case<Reader>] = &[
-    case!(the_quick_start),
-    case!(async readme::three_commands_lead_from_its_install_to_its_egress_ip),
+    case!(async install::three_commands_lead_from_its_install_to_its_egress_ip),
     case!(egress::the_pages_on_the_gateway),
     case!(egress::the_page_on_bgp),
     case!(the_pages_on_multus_networks),
@@ -35,7 +35,7 @@ pub const CASES: &[Case<Reader>] = &[
 const OUTSIDE: &str = "198.51.100.1:80";
 const MULTUS_NETWORK: &str = "/etc/cni/net.d/05-multus.conflist";
 
-/// Someone with a checkout, who has installed the controller as the README says.
+/// Someone with a checkout, who has installed the controller as the install page says.
 pub struct Reader {
     cluster: Cluster,
     checkout: TempDir,
@@ -44,7 +44,7 @@ pub struct Reader {
 impl Fixture for Reader {
     fn start(directory: PathBuf) -> Reader {
         let reader = Reader::without_holdfast(directory);
-        readme::install(&reader);
+        install::install(&reader);
         reader
     }
 }
@@ -115,10 +115,6 @@ fn reply_with_source(mut client: &TcpStream) -> std::io::Result<()> {
         "HTTP/1.0 200 OK\r\n\r\n{}\n",
         client.peer_addr()?.ip()
     )
-}
-
-fn the_quick_start(reader: &Reader) {
-    reader.follow(&Page::read("docs/quick-start.md"));
 }
 
 fn the_pages_on_multus_networks(reader: &Reader) {

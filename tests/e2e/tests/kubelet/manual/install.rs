@@ -1,14 +1,12 @@
-//! The README's commands, from a cluster that has nothing of Holdfast to its manifest and back.
+//! The install page and the bridged example, from a cluster that has nothing of Holdfast.
 
 use holdfast_e2e::manual::Page;
 
 use super::Reader;
 
-pub const INSTALL: &str = "Install on Kubernetes";
-
 pub fn install(reader: &Reader) {
     let cluster = &reader.cluster;
-    reader.follow(&Page::read("README.md").section(INSTALL));
+    reader.follow(&Page::read("docs/install.md").section("Install with Helm"));
 
     assert_eq!(
         cluster
@@ -23,8 +21,8 @@ pub fn install(reader: &Reader) {
 }
 
 pub async fn three_commands_lead_from_its_install_to_its_egress_ip(reader: &Reader) {
-    let readme = Page::read("docs/bridged-example.md");
-    let example = readme.section("Run the example");
+    let page = Page::read("docs/bridged-example.md");
+    let example = page.section("Run the example");
     assert!(
         example.steps.len() <= 3,
         "it takes {} commands",
@@ -34,7 +32,7 @@ pub async fn three_commands_lead_from_its_install_to_its_egress_ip(reader: &Read
     let file = include_str!("../../../../../deploy/example-db.yaml");
     let (_comment, manifest) = file.split_once('\n').expect("several lines");
     assert!(
-        readme.section("What you write").steps[0]
+        page.section("What you write").steps[0]
             .command
             .contains(manifest),
         "the page shows another manifest"
@@ -53,6 +51,6 @@ pub async fn three_commands_lead_from_its_install_to_its_egress_ip(reader: &Read
     let mut terminal = reader.open_terminal();
     terminal.follow(&Page::read("docs/install.md").section("Verify"));
     terminal.follow(&Page::read("docs/operations/history.md"));
-    terminal.follow(&readme.section("Remove the example"));
+    terminal.follow(&page.section("Remove the example"));
     terminal.finish();
 }
