@@ -38,14 +38,14 @@ pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
         &EGRESS,
         &[
             "cilium::a_policy_names_only",
-            "connections::all_survive_a_drain",
             "fencing::faults_never_give_a_routed_address",
             "floating::a_partition_and_a_forced_deletion",
             "operation::an_upgrade_moves_nothing",
             "paths::no_frame_leaves_without_a_lease",
             "ports::no_pod_receives_the_traffic_of_another",
             "restore::an_old_backup",
-            "sources::every_pod_leaves_by_every_node",
+            "traffic::connections::all_survive_a_drain",
+            "traffic::sources::every_pod_leaves_by_every_node",
         ],
     ),
     (
