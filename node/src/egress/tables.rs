@@ -14,7 +14,7 @@ use super::plan::Plan;
 use super::ruleset::{self, BRIDGE, INET, SelectedTraffic, TUNNEL};
 use super::state::State;
 use crate::netlink::conntrack;
-use crate::netlink::nft::{self, Hook, KernelTable, Table, TableId, Transaction};
+use crate::netlink::nft::{self, Hook, KernelTable, Rule, Table, TableId, Transaction};
 use crate::netlink::socket::Netlink;
 
 /// The kernel loads these on demand, unless they are built in.
@@ -47,6 +47,15 @@ pub fn write_tables(
     mtu: Option<u32>,
     deselected: &SelectedTraffic,
 ) -> io::Result<bool> {
+    // Only some plans have such rules. If only those failed, the IPs would move without end.
+    if forbids_header_writes(netlink) {
+        return Err(io::Error::other(
+            "nftables: the Egress gateway rewrites packet headers, which this kernel forbids in a \
+             user namespace: run the Node outside one, as in rootful kind, a privileged LXC \
+             container or a VM",
+        ));
+    }
+
     let mut transaction = Transaction::begin();
     update_fence(&mut transaction, netlink, plan)?;
 
@@ -84,6 +93,25 @@ pub fn write_tables(
         }
     }
     commit(transaction, netlink).map(|()| was_missing)
+}
+
+/// Newer kernels refuse rules that write to a packet, if a user namespace owns the network.
+fn forbids_header_writes(netlink: &Netlink) -> bool {
+    static IS_FORBIDDEN: OnceLock<bool> = OnceLock::new();
+
+    *IS_FORBIDDEN.get_or_init(|| {
+        let mut table = Table::new(TableId(TUNNEL.0, "holdfast-trial"));
+        table.add_chain("trial", None, []);
+
+        let mut trial = Transaction::begin();
+        trial.ensure_table(&table);
+        trial.append_rule(table.id, "trial", &Rule::any().set_ether_daddr([0; 6]));
+        trial.remove_table(table.id);
+
+        // The real transaction reports any other error.
+        let result = trial.commit(netlink);
+        result.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+    })
 }
 
 /// Whether the kernel has `CONFIG_NF_TABLES_BRIDGE`.

@@ -43,6 +43,7 @@ mod selection;
 mod sources;
 mod steering;
 mod transactions;
+mod user_namespaces;
 mod witnesses;
 
 use std::process::ExitCode;
@@ -222,17 +223,10 @@ const TIMED: &[Case<Lab>] = &[
     case!(moves::more_than_30000_connections_survive_each_kind_of_move),
 ];
 
-/// One case for each kind of request that the agent makes of the kernel.
-const IN_USER_NAMESPACES: &[Case<Lab>] = &[
-    case!(sources::every_pod_leaves_by_every_node),
-    case!(sources::bandwidth_limits_what_pods_send),
-    case!(connections::all_survive_a_drain),
-    case!(connections::those_of_other_nodes_survive_a_power_cut),
-    case!(floating::every_path_has_the_documented_source),
-    case!(floating::it_follows_its_pod_by_bgp),
-    case!(operation::what_somebody_deletes_is_repaired),
-    case!(operation::cleanup_and_uninstall_leave_a_node_as_it_was),
-    case!(operation::an_agent_without_rights_over_the_network_says_so),
+/// The kernel tier has more, on a kernel that allows them.
+const IN_USER_NAMESPACES: &[Case<user_namespaces::Rootless>] = &[
+    case!(user_namespaces::the_gateway_works_or_names_the_obstacle),
+    case!(user_namespaces::an_agent_without_rights_over_the_network_says_so),
 ];
 
 fn main() -> ExitCode {

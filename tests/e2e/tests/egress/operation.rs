@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::flows::Flows;
-use holdfast_e2e::lab::host::Host::{Node, Outside};
+use holdfast_e2e::lab::host::Host::Node;
 use holdfast_e2e::lab::host::{MAIN, NODES, SELECTED};
 use holdfast_e2e::lab::metrics::metric;
 use holdfast_e2e::lab::route::expect_sources;
@@ -283,27 +283,4 @@ pub fn other_marks_tables_and_ports_replace_the_former_ones(lab: &mut Lab) {
         !shown.contains("lookup 7600") && !shown.contains("table 7600"),
         "{shown}"
     );
-}
-
-pub fn an_agent_without_rights_over_the_network_says_so(lab: &mut Lab) {
-    let binary = lab.agent(1).binary.clone();
-
-    // The second has the capability, but in a user namespace that does not own the network.
-    for wrapper in [
-        ["setpriv", "--bounding-set=-net_admin"],
-        ["unshare", "--map-root-user"],
-    ] {
-        let directory = tempfile::tempdir().expect("a directory");
-        let mut agent = Outside.command(wrapper[0]);
-        agent.arg(wrapper[1]).arg(&binary);
-        agent
-            .args(["agent", "--cleanup", "--run-dir"])
-            .arg(directory.path());
-
-        let ran = holdfast_test_support::run(&mut agent).expect(1);
-        assert!(
-            ran.err.contains("needs the capability NET_ADMIN"),
-            "{ran:?}"
-        );
-    }
 }

@@ -16,14 +16,19 @@ use serde_json::json;
 
 pub const NODES: [u8; 2] = [6, 7];
 
+/// The suite whose agents are root only of a user namespace.
+pub const USER_NAMESPACES: &str = "user_namespaces";
+
 pub struct Guest {
     pub lab: Lab,
+    has_user_namespaces: bool,
     qemu: Child,
     answers: BufReader<ChildStdout>,
 }
 
 impl Fixture for Guest {
     fn start(directory: PathBuf) -> Guest {
+        let has_user_namespaces = directory.ends_with(USER_NAMESPACES);
         let mut lab = Lab::start(directory);
         let kernel = std::env::var_os("HOLDFAST_KERNEL").expect("`cargo xtask kernel` sets it");
         let mut boot = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/vm/boot"));
@@ -46,10 +51,17 @@ impl Fixture for Guest {
         }
         let mut guest = Guest {
             lab,
+            has_user_namespaces,
             answers: BufReader::new(qemu.stdout.take().expect("is piped")),
             qemu,
         };
-        println!("the guest runs Linux {}", guest.shell("./hosts; uname -r"));
+        let argument = if has_user_namespaces {
+            USER_NAMESPACES
+        } else {
+            ""
+        };
+        let release = guest.shell(&format!("./hosts {argument}; uname -r"));
+        println!("the guest runs Linux {release}");
         guest
     }
 
@@ -85,18 +97,24 @@ impl Guest {
         output
     }
 
-    fn agent_command(node: u8) -> String {
+    fn agent_command(&self, node: u8) -> String {
+        let mut namespaces = format!("--net=/run/netns/node{node}");
+        if self.has_user_namespaces {
+            namespaces =
+                format!("{namespaces} --user=/run/node{node}.userns --preserve-credentials");
+        }
+
         let setpriv = "setpriv --bounding-set=-all,+net_admin,+net_raw";
         let binary = binary();
         format!(
-            "nsenter --net=/run/netns/node{node} {setpriv} '{}' agent --run-dir=/run/node{node}/run",
+            "nsenter {namespaces} {setpriv} '{}' agent --run-dir=/run/node{node}/run",
             binary.display()
         )
     }
 
     /// Waits until the agent has logged these words. Loading its modules can take half a minute.
     pub fn start_agent(&mut self, node: u8, words: &str) {
-        let agent = Guest::agent_command(node);
+        let agent = self.agent_command(node);
         let endpoints = ENDPOINTS.join(",");
         self.shell(&format!(
             "mkdir -p /run/node{node}/{{agent,bin,conf}}; cd /run/node{node}; : > log
@@ -125,7 +143,7 @@ impl Guest {
     }
 
     pub fn clean_up(&mut self, node: u8) {
-        self.shell(&format!("{} --cleanup", Guest::agent_command(node)));
+        self.shell(&format!("{} --cleanup", self.agent_command(node)));
     }
 
     /// Lets only the guest's Nodes host a pool's IPs.

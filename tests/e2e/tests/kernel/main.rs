@@ -20,7 +20,7 @@ use holdfast_e2e::lab::wait::until;
 use holdfast_e2e::lan::{self, Case, Suite};
 use serde_json::json;
 
-use self::guest::Guest;
+use self::guest::{Guest, USER_NAMESPACES};
 
 fn main() -> ExitCode {
     let cases: &[Case<Guest>] = &[
@@ -28,7 +28,10 @@ fn main() -> ExitCode {
         case!(vlans_and_bonds_carry_traffic_and_are_fenced),
         case!(floating::both_directions_use_the_vlan_of_its_pool),
     ];
-    lan::main(vec![Suite::new("kernel", cases)])
+    lan::main(vec![
+        Suite::new("kernel", cases),
+        Suite::new(USER_NAMESPACES, &cases[1..]).alone(),
+    ])
 }
 
 /// Waits until the outside host sees the guest's Pod under this source. `None` stands for no packet
