@@ -34,7 +34,7 @@ pub struct FloatingState {
 pub struct FloatingIpState {
     /// Why it does not work.
     pub hosting: Result<(), String>,
-    /// Since when it has not worked, although its Pod runs and could use it.
+    /// Since when it has not worked, although its Pod should run and could use it.
     pub failing_since: Option<Instant>,
     /// Faults that block some clients, such as a firewall. They may be intended, so they close no
     /// readiness gate.

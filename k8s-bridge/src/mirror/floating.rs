@@ -178,9 +178,11 @@ impl FloatingWriter {
             .as_ref()
             .map(|gateway| gateway.realised(&owner).unwrap_or_default());
 
-        let ips = addresses
-            .iter()
-            .map(|address| (*address, judge_ip(*address, pod, realised.as_ref())));
+        // A tenant can keep its Pod terminating. On a dead Node, Kubernetes does that to every Pod.
+        let should_run = pod.metadata.deletion_timestamp.is_none() || self.is_node_down(pod);
+
+        let judge = |address| judge_ip(address, pod, should_run, realised.as_ref());
+        let ips = addresses.iter().map(|address| (*address, judge(*address)));
         FloatingState {
             uid: live.uid.clone(),
             node: pod.spec.node_name.clone(),
@@ -188,6 +190,14 @@ impl FloatingWriter {
             grant: self.check_grant(key, live, pod, addresses),
             ips: ips.collect(),
         }
+    }
+
+    fn is_node_down(&self, pod: &Pod) -> bool {
+        let is_down = |ledger: &Ledger| {
+            let node = ledger.tables().nodes().get(pod.spec.node_name.as_ref()?)?;
+            Some(!node.ready)
+        };
+        self.ledger.read(is_down).unwrap_or_default()
     }
 
     /// Checks that a Pod has a floating IP of each family that it asks for.
@@ -279,12 +289,16 @@ impl FloatingWriter {
 }
 
 /// `realised` is what the gateway reports of the Pod's IPs, or `None` if it is off.
-fn judge_ip(address: IpAddr, pod: &Pod, realised: Option<&Realisations>) -> FloatingIpState {
+fn judge_ip(
+    address: IpAddr,
+    pod: &Pod,
+    should_run: bool,
+    realised: Option<&Realisations>,
+) -> FloatingIpState {
     let hosting = check_hosting(address, pod, realised);
 
     let pod_ips = floating::locate_pod(pod).pod_ips;
-    let could_use_it = pod.metadata.deletion_timestamp.is_none()
-        && pod_ips.iter().any(|ip| ip.is_ipv4() == address.is_ipv4());
+    let could_use_it = should_run && pod_ips.iter().any(|ip| ip.is_ipv4() == address.is_ipv4());
 
     // A server that does not answer the Pod is no fault of its floating IP, so only filters count.
     let reported = realised.and_then(|all| all.get(&address));

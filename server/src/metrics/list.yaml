@@ -583,8 +583,9 @@
         holdfast_bridge_duplicate_addresses: [0, 1]
     - name: HoldfastFloatingIPDown
       severity: critical
-      expr: max by (namespace) (holdfast_bridge_floating_ip_faults) > 0
-      for: 2m
+      # A new leader counts nothing for its first minute, which must not end the alert.
+      expr: max by (namespace) (max_over_time(holdfast_bridge_floating_ip_faults[2m])) > 0
+      for: 3m
       summary: "{{ $value }} floating IP(s) of running Pods do not work."
       remedy: >-
         Run `holdfast floating list --kubernetes`, and read the reason of each IP that is NotHosted. If the Node is

@@ -114,7 +114,10 @@ pub fn every_view_shows_a_dead_ip(lab: &mut Lab) {
 
     let explained = lab.replicas.holdfast("explain db-0");
     println!("{explained}");
-    assert!(explained.contains("ExternalIPPool lost"), "{explained}");
+    assert!(
+        explained.contains("ExternalIPPool named lost"),
+        "{explained}"
+    );
     assert!(!explained.contains("(floating)"), "{explained}");
 }
 
@@ -161,6 +164,22 @@ pub fn only_the_platforms_faults_count_for_the_alert(lab: &mut Lab) {
     );
     assert_eq!(count, 1);
     assert!(broken.elapsed() >= Duration::from_mins(1));
+
+    // A tenant can delete its Pod, but on a dead Node the eviction must not end the alert.
+    let eviction = ["delete", "pod", "db-0", "--wait=false"];
+    lab.control_plane.kubectl(&eviction).expect(0);
+    until(
+        "it stops counting",
+        || count_faults(lab),
+        |count| *count == 0,
+    );
+    lab.objects.set_ready(1, "Unknown");
+    until_within(
+        Duration::from_mins(2),
+        "the evicted Pod's IP counts",
+        || count_faults(lab),
+        |count| *count == 1,
+    );
 
     lab.undo_last_change();
     until("it works again", || count_faults(lab), |count| *count == 0);
