@@ -433,7 +433,7 @@ impl Explainer<'_> {
         let reasons = [
             is_on_link.then(|| "a link-local, multicast or broadcast address".to_owned()),
             within(&self.cluster.services)
-                .map(|cidr| format!("in the Service CIDR {cidr}; the Egress still applies to endpoints outside the cluster")),
+                .map(|cidr| format!("in the Service CIDR {cidr}; endpoints outside the cluster are not exempt")),
             self.cluster
                 .nodes
                 .iter()

@@ -135,6 +135,8 @@ fn every_view_has_the_rows_of_the_list() {
         explained.contains("2 floating IPs do not work"),
         "{explained}"
     );
+    let absent = cluster.holdfast(&["explain", "bank/db-2"]).expect(0);
+    assert!(absent.line("Pod bank/db-2").contains("missing"));
 }
 
 #[test]
@@ -187,6 +189,20 @@ fn a_pod_gets_the_ip_of_one_that_the_same_files_replace() {
     assert!(full.err.contains("Pod default/c refused"), "{full:#?}");
     apply_pods(&[]).expect(0);
     assert_eq!(list_rows(cluster.holdfast(&["floating", "list"])), [""; 0]);
+}
+
+#[test]
+fn a_pod_without_a_node_is_told_why_it_has_no_ip() {
+    let cluster = LocalCluster::start(1, &[]);
+    let mut pod = build_pod("a", "a");
+    pod["spec"]["nodeName"] = Value::Null;
+
+    let files = write_list(&[build_pool(1, &json!({})), pod]);
+    let ran = apply(&cluster, files.path(), &[]).expect(0);
+    assert!(
+        ran.err.contains("Pod default/a has no spec.nodeName"),
+        "{ran:#?}"
+    );
 }
 
 #[test]

@@ -267,7 +267,13 @@ async fn add_live_state(
     if items.iter().all(|item| item.ledger.kind != POD) {
         let ips = fetch_floating_ips(pod.clone().into_reference(POD)).await;
         if !ips.is_empty() {
-            find_or_add_pod(items, &pod).set_floating_ips(ips);
+            let item = find_or_add_pod(items, &pod);
+            if ips.iter().all(|ip| ip.state == "Reserved") {
+                item.ledger.text = format!(
+                    "Pod {pod} is missing or not scheduled, and its floating IPs are reserved"
+                );
+            }
+            item.set_floating_ips(ips);
         }
     }
 

@@ -63,6 +63,16 @@ impl Input {
         input.floating = translate::plan_floating_pods(&input.objects)
             .map_err(|problems| input.to_failure(problems))?;
 
+        // Outside a StatefulSet, a Pod's Node decides between the pools.
+        let is_unscheduled =
+            |float: &mut Float| float.node.is_none() && float.pod.ordinal.is_none();
+        for Float { pod, .. } in input.floating.extract_if(.., is_unscheduled) {
+            output::eprint_line(format_args!(
+                "warning: Pod {}/{} has no spec.nodeName, so it gets no floating IP",
+                pod.namespace, pod.name
+            ));
+        }
+
         let floating = input.list_floating_actions(&[]);
         let floating = floating.into_iter().map(|action| Command {
             source: source.clone(),

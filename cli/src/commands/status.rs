@@ -59,10 +59,19 @@ pub async fn run(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Fa
     }
 
     let floating_ips = fetch_floating_ips(&statuses).await;
+    if !floating_ips.is_empty() && lacks_verdicts(&statuses) {
+        output::eprint_line(
+            "no leader has said whether floating IPs work; showing assignments only",
+        );
+    }
+
     if !arguments.is_table_output() {
         let failing = floating_ips.iter().filter(|ip| floating::is_failing(ip));
-        let failing = failing.map(Json::from_message).collect();
-        statuses.failing_floating_ips = (!floating_ips.is_empty()).then_some(failing);
+        let failing: Vec<_> = failing.map(Json::from_message).collect();
+
+        // An empty list claims that all work.
+        let is_known = !floating_ips.is_empty() && !lacks_verdicts(&statuses);
+        statuses.failing_floating_ips = (is_known || !failing.is_empty()).then_some(failing);
         return print_replicas(arguments, &statuses);
     }
 
@@ -101,13 +110,24 @@ fn find_newest(statuses: &Statuses) -> Option<&(String, v1::StatusResponse)> {
     all.max_by_key(|(_, status)| status.applied_index)
 }
 
-/// `status` must be quick without a quorum, so this asks one replica that has just answered, for
-/// its local state. Only a leader whose bridge works knows more than its ledger.
-async fn fetch_floating_ips(statuses: &Statuses) -> Vec<v1::FloatingIpStatus> {
-    let working = statuses.answered.iter().find(|(_, status)| {
+/// Only a leader whose bridge works knows more about floating IPs than its ledger.
+fn find_working_leader(statuses: &Statuses) -> Option<&(String, v1::StatusResponse)> {
+    statuses.answered.iter().find(|(_, status)| {
         let bridge = status.kubernetes.as_ref();
         bridge.is_some_and(|bridge| bridge.phase == "working")
-    });
+    })
+}
+
+/// Whether the replicas watch Kubernetes, but none that has answered knows which floating IPs work.
+fn lacks_verdicts(statuses: &Statuses) -> bool {
+    let mut all = statuses.answered.iter();
+    all.any(|(_, status)| status.kubernetes.is_some()) && find_working_leader(statuses).is_none()
+}
+
+/// `status` must be quick without a quorum, so this asks one replica that has just answered, for
+/// its local state.
+async fn fetch_floating_ips(statuses: &Statuses) -> Vec<v1::FloatingIpStatus> {
+    let working = find_working_leader(statuses);
     let Some((endpoint, status)) = working.or_else(|| find_newest(statuses)) else {
         return Vec::new();
     };

@@ -102,11 +102,9 @@ fn check_label_keys(value: &str) -> Result<(), Fault> {
 
 /// The admission policy takes `*` only as the whole value.
 fn check_allowed_pools(value: &str) -> Result<(), Fault> {
-    match split_list(value).find(|name| !is_object_name(name)) {
-        Some(name) if value != "*" => Err(Fault::new(
-            name,
-            format!("*, or names of pools, comma-separated: {NAME_ALLOWED}"),
-        )),
-        _ => Ok(()),
+    if value == "*" || split_list(value).all(is_object_name) {
+        return Ok(());
     }
+    let allowed = format!("* alone, or names of pools, comma-separated: {NAME_ALLOWED}");
+    Err(Fault::new(value, allowed))
 }

@@ -32,8 +32,6 @@ pub fn plan_floating_pods(objects: &[Object]) -> Result<Vec<Float>, Vec<FieldPro
 
         let namespace = lookup.find_namespace(&pod.metadata.namespace());
         match floating::translate_pod(pod, object, namespace, &lookup) {
-            // Its Node decides between the pools.
-            Ok(float) if float.node.is_none() && float.pod.ordinal.is_none() => {}
             Ok(float) => floats.push(float),
             Err(found) => problems.extend(found),
         }
