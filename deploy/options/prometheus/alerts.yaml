@@ -233,8 +233,8 @@ spec:
             summary: "{{ $value }} IP(s) are used by several running Pods."
             description: "Find the Pods by their DuplicateAddress Events, and delete all but one."
         - alert: HoldfastFloatingIPDown
-          expr: max by (namespace) (holdfast_bridge_floating_ip_faults) > 0
-          for: 2m
+          expr: max by (namespace) (max_over_time(holdfast_bridge_floating_ip_faults[2m])) > 0
+          for: 3m
           labels:
             severity: critical
           annotations:
