@@ -143,7 +143,7 @@ fn the_policy_is_chosen() {
         "-o",
         "json",
     ]));
-    assert_eq!(objects(&ran.expect(0).json()).len(), 12);
+    assert_eq!(objects(&ran.expect(0).json()).len(), 13);
 }
 
 #[test]
@@ -155,8 +155,8 @@ fn the_built_in_example_needs_no_checkout_and_leaves_nothing() {
         .env("TMPDIR", empty.path());
     let ran = holdfast_test_support::run(&mut dev).expect(0);
     assert_eq!(
-        ran.line("24 objects"),
-        "24 objects applied to three replicas"
+        ran.line("29 objects"),
+        "29 objects applied to three replicas"
     );
     assert!(ran.line("shop/kafka").contains("10.20.0.13-16"), "{ran:#?}");
     assert_eq!(empty.path().read_dir().expect("a directory").count(), 0);

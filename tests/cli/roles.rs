@@ -112,7 +112,9 @@ async fn each_rpc_is_allowed_for_its_role_and_higher_ones() {
             | "/holdfast.v1.Ledger/Watch" => {
                 vec!["node", "viewer", "operator", "admin"]
             }
-            "/holdfast.v1.Ledger/Propose" | "/holdfast.v1.Cluster/Compare" => {
+            "/holdfast.v1.Ledger/Propose"
+            | "/holdfast.v1.LedgerExtension/Propose"
+            | "/holdfast.v1.Cluster/Compare" => {
                 vec!["operator", "admin"]
             }
             _ => vec!["viewer", "operator", "admin"],

@@ -183,7 +183,10 @@ fn a_static_node_needs_a_name_and_an_egress_without_a_pool() {
     assert_eq!(warned("node-1", "egressIP: 1.1.1.1"), "");
     assert_eq!(
         warned("a,b", "egressIP: 1.1.1.1"),
-        format!("{field}: \"a,b\" is not a valid Node name; no Node will host the egress IP")
+        format!(
+            "{field}: \"a,b\" is not allowed: lower-case letters, digits, '-' and '.', beginning and \
+             ending with a letter or digit, at most 253 characters; no Node will host the egress IP"
+        )
     );
     assert_eq!(
         warned("node-1", "externalIPPool: p"),

@@ -7,9 +7,11 @@ use holdfast_k8s_manifests::{self as manifests, Strictness};
 use holdfast_k8s_objects::{Kind, text};
 use holdfast_k8s_status as status;
 use holdfast_k8s_translate as translate;
-use holdfast_statemachine::command::{Contiguity, PutEgress, PutNode, Reserve, StatefulSetId};
+use holdfast_statemachine::command::{
+    Contiguity, PutEgress, PutNode, RaiseRules, Reserve, StatefulSetId,
+};
 use holdfast_statemachine::ledger::Holding;
-use holdfast_statemachine::{Action, Applied, Entry, Ledger, Source};
+use holdfast_statemachine::{Action, Applied, Command, Entry, Ledger, Source, rules};
 
 fn examples() -> manifests::Manifests {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/examples");
@@ -26,12 +28,12 @@ fn the_examples_are_a_cluster() {
         *count.entry(object.kind()).or_insert(0) += 1;
     }
     let expected = [
-        (Kind::Namespace, 2),
+        (Kind::Namespace, 3),
         (Kind::IpPool, 3),
-        (Kind::ExternalIpPool, 3),
+        (Kind::ExternalIpPool, 4),
         (Kind::Node, 5),
-        (Kind::Pod, 4),
-        (Kind::StatefulSet, 3),
+        (Kind::Pod, 6),
+        (Kind::StatefulSet, 4),
         (Kind::Egress, 6),
     ];
     assert_eq!(count, expected.into());
@@ -47,8 +49,9 @@ fn the_examples_show_what_their_comments_say() {
     )
     .expect("plans");
     assert_eq!(plan.warnings, []);
-    // All but the Namespaces and the Pod of no StatefulSet.
-    assert_eq!((manifests.objects.len(), plan.commands.len()), (26, 23));
+    // The Namespaces and the Pod of no StatefulSet have none, and the Pods with floating IPs are
+    // planned apart. Their StatefulSet has two.
+    assert_eq!((manifests.objects.len(), plan.commands.len()), (31, 26));
     let mut nodes = BTreeMap::<String, PutNode>::new();
     let mut sets = BTreeMap::<String, Reserve>::new();
     let mut egresses = BTreeMap::<String, PutEgress>::new();
@@ -88,6 +91,24 @@ fn the_examples_show_what_their_comments_say() {
     assert!(egresses["legacy"].items[0].pool.is_none());
 }
 
+/// An empty ledger at the newest cluster version, as `holdfast dev` has it.
+fn build_ledger() -> Ledger {
+    let raise = Command {
+        source: Source::Api,
+        only_in_term: None,
+        action: Action::RaiseRules(RaiseRules { to: rules::NEWEST }),
+    };
+
+    let mut ledger = Ledger::new();
+    ledger.apply(&Entry {
+        index: 0,
+        term: 1,
+        proposed_at: 1_796_025_600_000,
+        commands: vec![raise],
+    });
+    ledger
+}
+
 /// The ledger after one entry with the commands of these manifests, and what the entry changed.
 fn applied(ledger: &mut Ledger, manifests: &manifests::Manifests, index: u64) -> Applied {
     let source = Source::Manifests("examples".into());
@@ -108,7 +129,7 @@ fn applied(ledger: &mut Ledger, manifests: &manifests::Manifests, index: u64) ->
 
 #[test]
 fn the_examples_come_to_what_their_comments_say() {
-    let mut ledger = Ledger::new();
+    let mut ledger = build_ledger();
     applied(&mut ledger, &examples(), 1);
     let tables = ledger.tables();
     let held = |namespace: &str, name: &str| {
@@ -183,7 +204,7 @@ fn the_examples_come_to_what_their_comments_say() {
 
 #[test]
 fn what_is_exported_of_the_examples_changes_nothing_when_it_is_applied() {
-    let mut ledger = Ledger::new();
+    let mut ledger = build_ledger();
     applied(&mut ledger, &examples(), 1);
     let list = status::list(&ledger, "examples");
     for text in [text::to_yaml(&list), text::to_json(&list)] {
@@ -194,7 +215,7 @@ fn what_is_exported_of_the_examples_changes_nothing_when_it_is_applied() {
         );
         let again = manifests::read_text("export", &text)
             .unwrap_or_else(|problems| panic!("{problems:#?}"));
-        assert_eq!(again.objects.len(), 12);
+        assert_eq!(again.objects.len(), 13);
         assert_eq!(applied(&mut ledger, &again, 2).changes, []);
         assert_eq!(applied(&mut ledger, &examples(), 3).changes, []);
     }
@@ -202,12 +223,12 @@ fn what_is_exported_of_the_examples_changes_nothing_when_it_is_applied() {
 
 #[test]
 fn what_the_files_no_longer_have_is_deleted() {
-    let mut ledger = Ledger::new();
+    let mut ledger = build_ledger();
     applied(&mut ledger, &examples(), 1);
     let source = Source::Manifests("examples".into());
     let gone = translate::gone(ledger.tables(), &source, &BTreeMap::new());
-    // Two Namespaces are nothing to the ledger, and one Pod is not in it.
-    assert_eq!(gone.len(), 23);
+    // The Namespaces are nothing to the ledger, and three Pods are not in it.
+    assert_eq!(gone.len(), 25);
     let commands = translate::deletions(&gone, &source, None);
     let applied = ledger.apply(&Entry {
         index: 2,
@@ -246,7 +267,7 @@ fn changed(file: &str, from: &str, to: &str) -> manifests::Manifests {
 
 #[test]
 fn what_the_comments_invite_to_does_what_they_say() {
-    let mut ledger = Ledger::new();
+    let mut ledger = build_ledger();
     applied(&mut ledger, &examples(), 1);
     let first_of = |ledger: &Ledger, namespace: &str, name: &str| {
         let id = StatefulSetId {
@@ -307,7 +328,7 @@ fn what_the_comments_invite_to_does_what_they_say() {
         ("contiguous: required", "contiguous: preferred", 12),
         ("replicas: 12", "replicas: 8", 8),
     ] {
-        let mut ledger = Ledger::new();
+        let mut ledger = build_ledger();
         applied(&mut ledger, &examples(), 1);
         applied(
             &mut ledger,

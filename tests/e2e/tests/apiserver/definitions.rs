@@ -505,7 +505,7 @@ async fn the_api_server_accepts_an_exported_status_whole() {
     let exported = dev.holdfast(&["export", "-o", "json"]).expect(0).json();
     let client = control_plane.client().await;
     let items = exported["items"].as_array().expect("a list");
-    assert_eq!(items.len(), 12);
+    assert_eq!(items.len(), 13);
     for item in items {
         let kind = item["kind"].as_str().expect("a kind");
         let name = format!(
