@@ -23,8 +23,8 @@ fn every_json_output_has_its_fields() {
         (
             &["reservation", "list"],
             &[
-                "/items/0/waiting/reasons/0/tried/0/largestFreeRun",
-                "/items/1/blocks/0/first",
+                "/items/1/waiting/reasons/0/tried/0/largestFreeRun",
+                "/items/2/blocks/0/first",
             ],
         ),
         (
