@@ -66,3 +66,4 @@ metadata: {name: web}
 spec:
   appliedTo: {podSelector: {matchLabels: {app: web}}}
   externalIPPool: lan
+  egressIP: 10.88.200.19

@@ -4,7 +4,7 @@
 use std::io::{self, BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use xshell::{Shell, cmd};
 
 use crate::build;
@@ -78,11 +78,12 @@ fn record_session(sh: &Shell) -> Result<Vec<String>> {
         .context("no floating IP moved")?;
     let floating_after = query("floating list")?;
     let egress_after = query("egress list")?;
+    ensure!(egress_before != egress_after, "the egress IP did not move");
 
     let start = format!("$ cp {MANIFESTS} demo.yaml; holdfast dev demo.yaml >/dev/null &\n");
     let session = [
         start.as_str(),
-        "# Each Pod of the StatefulSet has a static IP, on the Node where it runs.",
+        "# Each Pod of the StatefulSet has its own IP, on the Node where it runs.",
         floating_before.as_str(),
         "# The web Pods share one egress IP.",
         egress_before.as_str(),
