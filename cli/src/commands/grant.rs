@@ -37,7 +37,7 @@ struct NewGrant {
     /// IPPool
     #[arg(long, value_enum)]
     kind: Option<PoolKind>,
-    /// Allocate this IP instead of the lowest free one; at most one per address family
+    /// Allocate this IP instead of one that the pool chooses; at most one per address family
     #[arg(long = "address", value_name = "ADDRESS", value_parser = parse_address)]
     addresses: Vec<IpAddr>,
     /// A UID that distinguishes this owner from an earlier one with the same name
