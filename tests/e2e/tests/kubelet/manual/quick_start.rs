@@ -65,6 +65,11 @@ fn mask_numbers(text: &str) -> String {
         _ if word.contains(|it: char| it.is_ascii_digit()) => "#",
         _ => word,
     };
-    let mask_line = |line| Vec::from_iter(str::split_whitespace(line).map(mask)).join(" ");
-    Vec::from_iter(text.lines().map(mask_line)).join("\n")
+    let mask_line = |line| {
+        let words: Vec<&str> = str::split_whitespace(line).map(mask).collect();
+        words.join(" ")
+    };
+
+    let lines: Vec<String> = text.lines().map(mask_line).collect();
+    lines.join("\n")
 }
