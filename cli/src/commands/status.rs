@@ -59,7 +59,7 @@ pub async fn run(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Fa
     }
 
     let floating_ips = fetch_floating_ips(&statuses).await;
-    if !floating_ips.is_empty() && lacks_verdicts(&statuses) {
+    if !floating_ips.is_empty() && is_floating_state_unknown(&statuses) {
         output::eprint_line(
             "no leader has said whether floating IPs work; showing assignments only",
         );
@@ -70,7 +70,7 @@ pub async fn run(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Fa
         let failing: Vec<_> = failing.map(Json::from_message).collect();
 
         // An empty list claims that all work.
-        let is_known = !floating_ips.is_empty() && !lacks_verdicts(&statuses);
+        let is_known = !floating_ips.is_empty() && !is_floating_state_unknown(&statuses);
         statuses.failing_floating_ips = (is_known || !failing.is_empty()).then_some(failing);
         return print_replicas(arguments, &statuses);
     }
@@ -119,7 +119,7 @@ fn find_working_leader(statuses: &Statuses) -> Option<&(String, v1::StatusRespon
 }
 
 /// Whether the replicas watch Kubernetes, but none that has answered knows which floating IPs work.
-fn lacks_verdicts(statuses: &Statuses) -> bool {
+fn is_floating_state_unknown(statuses: &Statuses) -> bool {
     let mut all = statuses.answered.iter();
     all.any(|(_, status)| status.kubernetes.is_some()) && find_working_leader(statuses).is_none()
 }

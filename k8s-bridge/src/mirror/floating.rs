@@ -83,7 +83,7 @@ impl FloatingWriter {
             .read(|ledger| ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid));
 
         let state = if floating::is_requested(pod) || !addresses.is_empty() {
-            let verdict = self.judge_pod(&key, live, pod, &addresses);
+            let verdict = self.compute_pod_state(&key, live, pod, &addresses);
             let state = verdict.check();
             self.report_state(&key, live, verdict, progress);
             state
@@ -171,7 +171,13 @@ impl FloatingWriter {
         has_changed
     }
 
-    fn judge_pod(&self, key: &Key, live: &Live, pod: &Pod, addresses: &[IpAddr]) -> FloatingState {
+    fn compute_pod_state(
+        &self,
+        key: &Key,
+        live: &Live,
+        pod: &Pod,
+        addresses: &[IpAddr],
+    ) -> FloatingState {
         let owner = name_floating_owner(&key.namespace, &key.name);
         let realised = self
             .gateway
@@ -181,8 +187,10 @@ impl FloatingWriter {
         // A tenant can keep its Pod terminating. On a dead Node, Kubernetes does that to every Pod.
         let should_run = pod.metadata.deletion_timestamp.is_none() || self.is_node_down(pod);
 
-        let judge = |address| judge_ip(address, pod, should_run, realised.as_ref());
-        let ips = addresses.iter().map(|address| (*address, judge(*address)));
+        let compute_state = |address| compute_ip_state(address, pod, should_run, realised.as_ref());
+        let ips = addresses
+            .iter()
+            .map(|address| (*address, compute_state(*address)));
         FloatingState {
             uid: live.uid.clone(),
             node: pod.spec.node_name.clone(),
@@ -289,7 +297,7 @@ impl FloatingWriter {
 }
 
 /// `realised` is what the gateway reports of the Pod's IPs, or `None` if it is off.
-fn judge_ip(
+fn compute_ip_state(
     address: IpAddr,
     pod: &Pod,
     should_run: bool,
