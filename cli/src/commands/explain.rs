@@ -10,6 +10,7 @@ use serde_json::json;
 use super::arguments::{ClientArguments, ReadOptions};
 use super::names::{Namespaced, parse_address, parse_object_name, qualify_name, reference};
 use super::output::{self, Items, Json, ToJson};
+use super::queries::fetch_explanations;
 use super::table::Table;
 use super::{floating, gateway, list_view, pod_egress};
 use crate::failure::Failure;
@@ -111,24 +112,6 @@ impl ToJson for Explained {
         value["egress"] = json!(Json::from_message(egress));
         Json::Joined(value)
     }
-}
-
-/// Fetches the explanations of all objects with this name. An empty `kind` matches every kind.
-pub async fn fetch(
-    client: &Client,
-    what: &str,
-    kind: &str,
-    reading: ReadOptions,
-) -> Result<v1::ExplainResponse, ClientError> {
-    let what = what.to_owned();
-    let kind = kind.to_owned();
-    client
-        .explain(v1::ExplainRequest {
-            read: Some(reading.to_message()),
-            what,
-            kind,
-        })
-        .await
 }
 
 pub fn format_explanation(it: &v1::Explanation) -> String {
@@ -292,7 +275,7 @@ pub async fn fetch_and_print(
     reading: ReadOptions,
 ) -> Result<(), Failure> {
     let client = arguments.client().await?;
-    let answer = fetch(&client, what, kind, reading).await;
+    let answer = fetch_explanations(&client, what, kind, reading).await;
     let found = match &answer {
         Ok(answer) => answer.items.as_slice(),
         Err(ClientError::NotFound { .. }) => &[],

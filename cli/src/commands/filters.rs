@@ -5,9 +5,9 @@ use std::sync::Once;
 use holdfast_api::{Client, ClientError, v1};
 
 use super::arguments::ReadOptions;
-use super::explain;
 use super::list_view::{Fetched, ListOptions};
 use super::output::eprint_line;
+use super::queries::fetch_explanations;
 
 /// The first pool or Node among these filters that the ledger does not have.
 ///
@@ -22,7 +22,7 @@ pub async fn find_unknown_filter(
         .iter()
         .filter(|it| !it.name.is_empty() && (it.kind.ends_with("Pool") || it.kind == "Node"))
     {
-        let answer = explain::fetch(client, &filter.name, &filter.kind, reading).await;
+        let answer = fetch_explanations(client, &filter.name, &filter.kind, reading).await;
         if let Err(unknown @ ClientError::NotFound { .. }) = answer {
             return Some(unknown);
         }

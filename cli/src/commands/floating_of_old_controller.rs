@@ -9,14 +9,14 @@ use holdfast_statemachine::floating::LABEL;
 use super::arguments::ReadOptions;
 use super::list_view::Fetched;
 use super::names::{PoolKind, reference};
-use super::{grant, pool};
+use super::queries::{fetch_held_addresses, fetch_pools};
 
 pub async fn fetch(
     client: &Client,
     request: &v1::ListFloatingIpsRequest,
     reading: ReadOptions,
 ) -> Fetched<v1::FloatingIpStatus> {
-    let (header, pools) = pool::fetch(client, Some(PoolKind::Externalippool), "", reading).await?;
+    let (header, pools) = fetch_pools(client, Some(PoolKind::Externalippool), "", reading).await?;
 
     // The filter for a Node matches only egress IPs there.
     let (nodes, others): (Vec<_>, Vec<_>) = request.of.iter().partition(|it| it.kind == "Node");
@@ -25,7 +25,7 @@ pub async fn fetch(
         let mut of = vec![reference("ExternalIPPool", &pool.name)];
         of.extend(others.iter().copied().cloned());
 
-        let (_, held) = grant::fetch(client, &of, reading).await?;
+        let (_, held) = fetch_held_addresses(client, &of, reading).await?;
         items.extend(held.into_iter().filter_map(|it| build_item(it, &pool.name)));
     }
 

@@ -8,9 +8,10 @@ use holdfast_api::{Client, v1};
 use holdfast_statemachine::address::BadAddress;
 
 use super::arguments::{ClientArguments, ReadOptions};
-use super::list_view::{self, Fetched, ListOptions, ListView};
+use super::list_view::{self, ListOptions, ListView};
 use super::names::{Namespaced, PoolKind, parse_address, reference};
 use super::proposal::propose_operation;
+use super::queries::fetch_held_addresses;
 use super::{explain, filters, output};
 use crate::failure::Failure;
 
@@ -125,24 +126,6 @@ impl ListView for v1::HeldAddress {
     }
 }
 
-/// Lists the held addresses that match all of these filters, in ascending order.
-pub async fn fetch(
-    client: &Client,
-    of: &[v1::Reference],
-    reading: ReadOptions,
-) -> Fetched<v1::HeldAddress> {
-    let page = async |read| {
-        let answer = client
-            .list_addresses(v1::ListAddressesRequest {
-                read,
-                of: of.to_vec(),
-            })
-            .await?;
-        Ok((answer.header, answer.items, answer.next_page_token))
-    };
-    reading.fetch_all_pages(page).await
-}
-
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, args: GrantArgs) -> Result<(), Failure> {
     match args.verb {
@@ -170,7 +153,7 @@ pub async fn run(arguments: &ClientArguments, args: GrantArgs) -> Result<(), Fai
                     client,
                     &of,
                     options,
-                    fetch(client, &of, options.reading).await,
+                    fetch_held_addresses(client, &of, options.reading).await,
                 )
                 .await
             };
@@ -226,7 +209,7 @@ pub async fn run_release(arguments: &ClientArguments, args: ReleaseArgs) -> Resu
 /// freed that IP.
 async fn reject_ip_as_owner(client: &Client, name: &str) -> Result<(), Failure> {
     let held = async |kind| {
-        fetch(client, &[reference(kind, name)], ReadOptions::default())
+        fetch_held_addresses(client, &[reference(kind, name)], ReadOptions::default())
             .await
             .map(|(_, held)| held)
     };

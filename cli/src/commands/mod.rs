@@ -35,6 +35,7 @@ mod port_forward;
 mod preflight;
 mod preflight_target;
 mod proposal;
+mod queries;
 mod reservation;
 mod responses;
 mod restore;
@@ -50,7 +51,7 @@ use holdfast_server::wire::words::list_ineligible_reasons;
 
 pub use arguments::{DEFAULT_ENDPOINTS, ReadOptions, merge_flag};
 pub use egress::fetch as fetch_egresses;
-pub use explain::{fetch as fetch_explanations, format_explanation as explanation};
+pub use explain::format_explanation as explanation;
 pub use export::fetch as fetch_export;
 pub use floating::fetch as fetch_floating_ips;
 pub use input::Input;
@@ -60,8 +61,8 @@ pub use node::fetch as fetch_nodes;
 pub use output::{
     Format, eprint_line, eprint_lines, exit_on_closed_stdout, print_lines, print_value,
 };
-pub use pool::fetch as fetch_pools;
 pub use proposal::{Target, is_refused};
+pub use queries::{fetch_explanations, fetch_pools};
 pub use reservation::fetch as fetch_reservations;
 pub use settings::POLICIES;
 pub use watch::line as change;

@@ -3,14 +3,15 @@
 use std::net::IpAddr;
 
 use clap::Subcommand;
-use holdfast_api::{Client, v1};
+use holdfast_api::v1;
 use holdfast_server::wire::words::COUNT_MAX;
 use holdfast_statemachine::row::SetAsideReason;
 
 use super::arguments::{ClientArguments, ReadOptions};
-use super::list_view::{self, Fetched, ListOptions, ListView};
+use super::list_view::{self, ListOptions, ListView};
 use super::names::{PoolKind, parse_object_name, reference};
-use super::{diagrams, grant, output};
+use super::queries::{fetch_held_addresses, fetch_pools};
+use super::{diagrams, output};
 use crate::failure::Failure;
 
 /// See `holdfast pool --help`.
@@ -106,26 +107,6 @@ impl ListView for v1::Pool {
     }
 }
 
-/// All pools, or those of one kind, or of one name.
-pub async fn fetch(
-    client: &Client,
-    kind: Option<PoolKind>,
-    name: &str,
-    reading: ReadOptions,
-) -> Fetched<v1::Pool> {
-    let kind = kind.map_or("", PoolKind::name);
-    let page = async |read| {
-        let request = v1::ListPoolsRequest {
-            read,
-            kind: kind.to_owned(),
-            name: name.to_owned(),
-        };
-        let answer = client.list_pools(request).await?;
-        Ok((answer.header, answer.items, answer.next_page_token))
-    };
-    reading.fetch_all_pages(page).await
-}
-
 /// A line for each reason for which IPs wait for their previous owners.
 fn describe_previous_owners(pool: &v1::Pool) -> Vec<String> {
     let describe = |(name, count): (&String, &u32)| {
@@ -158,13 +139,14 @@ async fn run_map(
     reading: ReadOptions,
 ) -> Result<(), Failure> {
     let client = arguments.client().await?;
-    let (header, pools) = fetch(&client, kind, name, reading).await?;
+    let (header, pools) = fetch_pools(&client, kind, name, reading).await?;
     if pools.is_empty() || !arguments.is_table_output() {
         return list_view::print_item(arguments, reading, ("pool", name), (header, pools));
     }
     reading.print_staleness(&header);
     for pool in pools {
-        let (_, held) = grant::fetch(&client, &[reference(&pool.kind, name)], reading).await?;
+        let (_, held) =
+            fetch_held_addresses(&client, &[reference(&pool.kind, name)], reading).await?;
         let held: Vec<IpAddr> = held
             .iter()
             .filter_map(|it| it.address.parse().ok())
@@ -179,7 +161,7 @@ pub async fn run(arguments: &ClientArguments, verb: PoolVerb) -> Result<(), Fail
     match verb {
         PoolVerb::List { kind, options } => {
             list_view::fetch_and_print(arguments, options, async |client| {
-                fetch(client, kind, "", options.reading).await
+                fetch_pools(client, kind, "", options.reading).await
             })
             .await
         }
@@ -193,7 +175,7 @@ pub async fn run(arguments: &ClientArguments, verb: PoolVerb) -> Result<(), Fail
             kind,
             reading,
         } => {
-            let found = fetch(&arguments.client().await?, kind, &name, reading).await?;
+            let found = fetch_pools(&arguments.client().await?, kind, &name, reading).await?;
             let notes: Vec<String> = found.1.iter().flat_map(describe_previous_owners).collect();
             list_view::print_item(arguments, reading, ("pool", &name), found)?;
             notes

@@ -3,11 +3,12 @@
 use futures::future::join_all;
 use holdfast_api::{Client, v1};
 
-use super::Part;
+use super::part::Part;
 use crate::commands::arguments::{ClientArguments, ReadOptions};
 use crate::commands::list_view::Fetched;
 use crate::commands::output::{Items, Json, ToJson};
-use crate::commands::{egress, gateway, grant, node, pool, reservation, set_aside};
+use crate::commands::queries::{fetch_held_addresses, fetch_pools};
+use crate::commands::{egress, gateway, node, reservation, set_aside};
 use crate::failure::Failure;
 
 /// A stale read needs no quorum.
@@ -74,10 +75,10 @@ async fn read_ledger(client: &Client) -> Vec<Part> {
     let (settings, nodes, pools, reservations, egresses, addresses, set_aside) = tokio::join!(
         client.get_settings(request),
         node::fetch(client, "", STALE),
-        pool::fetch(client, None, "", STALE),
+        fetch_pools(client, None, "", STALE),
         reservation::fetch(client, "", "", STALE),
         egress::fetch(client, v1::ListEgressesRequest::default(), STALE),
-        grant::fetch(client, &[], STALE),
+        fetch_held_addresses(client, &[], STALE),
         set_aside::fetch(client, &[], STALE),
     );
 
