@@ -4,8 +4,9 @@ use std::net::IpAddr;
 
 use netlink_packet_netfilter::nftables::InetHookNumber::{LocalOut, PreRouting};
 
+use super::families::for_both_families;
 use super::floating_peers::{PEER_RANGES, match_outside, match_peer_traffic};
-use super::{DNAT, INET, NEW, for_both_families};
+use super::{DNAT, INET, NEW};
 use crate::egress::options::RouteClass;
 use crate::egress::plan::{CILIUM_LINK, Plan};
 use crate::netlink::ip::{Family, octets};

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use super::for_both_families;
+use super::families::for_both_families;
 use crate::egress::plan::Plan;
 use crate::netlink::nft::Field::{self, Destination};
 use crate::netlink::nft::{Rule, Table};

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn, PreRouting};
 
+use super::families::for_both_families;
 use super::floating;
 use super::measure::COUNT_GUEST_REPLY;
 use super::{
     ACK, ASSURED, ESTABLISHED_OR_RELATED, INET, NEW, ORIGINAL, REPLY, SELECTED, SYN, TCP_FLAGS,
-    for_both_families,
 };
 use crate::egress::options::RouteClass;
 use crate::egress::plan::Plan;

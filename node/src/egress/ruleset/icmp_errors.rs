@@ -1,8 +1,9 @@
 //! Routes the Node's own ICMP errors about a forwarded connection, such as "fragmentation needed",
 //! as that connection's packets. They pass no prerouting, and would take the Node's main routes.
 
+use super::families::for_both_families;
 use super::floating_peers::match_outside;
-use super::{ORIGINAL, RELATED, REPLY, for_both_families};
+use super::{ORIGINAL, RELATED, REPLY};
 use crate::egress::options::RouteClass;
 use crate::egress::plan::Plan;
 use crate::netlink::ip::Family;

@@ -4,8 +4,9 @@ use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, PreRouting};
 use netlink_packet_netfilter::nftables::MetaKey;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
+use super::families::for_both_families;
 use super::floating_peers::match_peer_traffic;
-use super::{BRIDGE, SelectedTraffic, TUNNEL, for_both_families};
+use super::{BRIDGE, SelectedTraffic, TUNNEL};
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Verdict};
 use crate::netlink::frames::ETHER_TYPE;

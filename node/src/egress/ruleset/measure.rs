@@ -11,7 +11,8 @@ use std::time::Duration;
 use netlink_packet_netfilter::nftables::MetaKey;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
-use super::{ASSURED, CONFIRMED, RELATED, REPLY, for_both_families};
+use super::families::for_both_families;
+use super::{ASSURED, CONFIRMED, RELATED, REPLY};
 use crate::bgp;
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Pod, Verdict};

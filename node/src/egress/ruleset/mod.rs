@@ -2,6 +2,7 @@
 //!
 //! | file | has the rules that |
 //! |---|---|
+//! | `families` | are the same for IPv4 and IPv6 |
 //! | `dispatch` | choose a chain by Pod and destination |
 //! | `marks` | borrow a packet's mark for the routing decision |
 //! | `unknown` | hold, drop or count the packets of unknown Pods |
@@ -17,6 +18,7 @@
 //! | `links` | set the MAC addresses of frames in the tunnel and on a Linux bridge |
 
 mod dispatch;
+mod families;
 mod floating;
 mod floating_peers;
 mod guard;
@@ -36,6 +38,7 @@ use std::net::IpAddr;
 use netlink_packet_netfilter::NetfilterProtoFamily;
 
 use self::dispatch::BYPASS_CHAIN;
+use self::families::for_both_families;
 pub use self::floating::{FLOATING_HERE, build_ended_sets, inbound_chain_name};
 use self::floating_peers::match_peer_traffic;
 pub use self::guard::{MISDIRECTED, MISDIRECTED_TIMEOUT, build_nat_hook_table, build_reset_set};
@@ -112,10 +115,6 @@ pub fn read_selected_traffic(present: &KernelTable) -> SelectedTraffic {
         }
     }
     claimed
-}
-
-fn for_both_families(rule: impl Fn(Rule) -> Rule) -> [Rule; 2] {
-    Family::BOTH.map(|family| rule(Rule::ip(family)))
 }
 
 /// Rules that accept both directions of the connections that an unselected Pod has opened. They

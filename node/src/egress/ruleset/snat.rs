@@ -7,13 +7,11 @@ use holdfast_api::gateway::SHARED_BLOCK;
 use netlink_packet_netfilter::nftables::InetHookNumber::PostRouting;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
+use super::families::for_both_families;
 use super::floating;
 use super::measure::{COUNT_LOCAL_REPLY, COUNT_SENT, track_bgp_connections};
 use super::ports::Translation;
-use super::{
-    ASSURED, DNAT, NEW, RELATED, REPLY, SELECTED, VERIFIED, accept_unselected_pods,
-    for_both_families,
-};
+use super::{ASSURED, DNAT, NEW, RELATED, REPLY, SELECTED, VERIFIED, accept_unselected_pods};
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Pod, PortBlocks, Verdict};
 use crate::netlink::ip::{Family, Networks};

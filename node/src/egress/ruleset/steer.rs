@@ -4,12 +4,13 @@
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
+use super::families::for_both_families;
 use super::floating;
 use super::measure::COUNT_ATTEMPT;
 use super::ties;
 use super::{
     ASSURED, CONFIRMED, DNAT, NEW, NOTRACK, NOTRACK_CHAIN, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS,
-    UNTRACKED, accept_unselected_pods, exit_chain_name, for_both_families,
+    UNTRACKED, accept_unselected_pods, exit_chain_name,
 };
 use crate::egress::cooling_ports;
 use crate::egress::options::RouteClass;

@@ -8,8 +8,9 @@ use std::net::IpAddr;
 
 use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, PostRouting, PreRouting};
 
+use super::REPLY;
+use super::families::for_both_families;
 use super::floating_peers::{PEER_RANGES, match_peer_traffic};
-use super::{REPLY, for_both_families};
 use crate::egress::floating::Guard;
 use crate::egress::plan::Plan;
 use crate::netlink::nft::Field::{

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::for_both_families;
+use super::families::for_both_families;
 use crate::egress::plan::Plan;
 use crate::netlink::nft::Field::Source;
 use crate::netlink::nft::{Rule, SetKind, Table, TableId, Value};
