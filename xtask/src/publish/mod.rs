@@ -2,11 +2,13 @@
 //!
 //! | module | has |
 //! |---|---|
+//! | `variables` | reads the workflow's variables |
 //! | `registry` | where the image and the chart go, and with which credentials |
 //! | `files` | merges the artifacts of both architectures |
 
 mod files;
 mod registry;
+mod variables;
 
 use std::path::{Path, PathBuf};
 
@@ -16,6 +18,7 @@ use xshell::{Shell, cmd};
 
 use self::files::Files;
 use self::registry::Registry;
+use self::variables::read_variable;
 use crate::dist::Dist;
 use crate::version::VERSION;
 
@@ -54,11 +57,6 @@ impl Publish {
             Publish::Push { directory } => push_release(sh, &trigger, &registry, directory),
         }
     }
-}
-
-/// Reads a variable. A workflow passes one that the repository lacks as an empty one.
-fn read_variable(sh: &Shell, name: &str) -> Option<String> {
-    sh.var(name).ok().filter(|value| !value.is_empty())
 }
 
 fn read_trigger(sh: &Shell) -> Result<Trigger> {

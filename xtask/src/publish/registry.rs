@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail};
 use xshell::{Shell, cmd};
 
-use super::read_variable;
+use super::variables::read_variable;
 use crate::image_name;
 
 const GITHUB_HOST: &str = "ghcr.io";
