@@ -9,6 +9,7 @@
 //! | `admission` | queues new streams |
 //! | `shutdown` | tells an agent's restart from its Node's shutdown |
 //! | `streams` | accepts streams, handles heartbeats, and sends orders |
+//! | `stream_state` | holds the state of one stream |
 //! | `proposals` | keeps the ledger's sessions, witnesses and exclusions current |
 //! | `assignment` | assigns IPs, and reports their state |
 //! | `warnings` | reports the faults that move no IP |
@@ -17,6 +18,7 @@ mod admission;
 mod assignment;
 mod proposals;
 mod shutdown;
+mod stream_state;
 mod streams;
 mod warnings;
 
@@ -34,7 +36,7 @@ use rand::rngs::StdRng;
 
 use self::admission::Admission;
 pub(crate) use self::shutdown::EVIDENCE_TIMEOUT;
-use self::streams::Stream;
+use self::stream_state::Stream;
 use crate::bgp::Bgp;
 use crate::floating_map::{FloatingMap, Target};
 use crate::health::Health;

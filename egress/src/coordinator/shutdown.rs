@@ -11,17 +11,11 @@ use holdfast_statemachine::session::SessionState;
 use tracing::info;
 
 use super::Coordinator;
+use super::stream_state::Stop;
 
 /// How long the watch or a read may take to show whether a Pod is being deleted. The agent waits
 /// 4 s for its shutdown ack.
 pub(crate) const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// An agent's stop that is not decided yet.
-pub(super) struct Stop {
-    deadline: Instant,
-    /// Whether a read of the agent's Pod has found it running.
-    is_pod_running: Option<bool>,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {

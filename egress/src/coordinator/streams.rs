@@ -10,29 +10,15 @@ use holdfast_statemachine::attachment::PutAgent;
 use ipnet::IpNet;
 
 use super::Coordinator;
-use super::shutdown::Stop;
+use super::stream_state::Stream;
 use crate::lease::{IDLE_HEARTBEAT_INTERVAL, Identity};
 use crate::messages::{Hello, Output, Proposal, Rows, StreamOutput};
 use crate::options::to_millis;
 use crate::placements::Host;
-use crate::topology::{Portion, SentTopology};
+use crate::topology::Portion;
 
 /// The most unwatched agents that get a deferred order in one tick.
 const DEFERRED_MAX: usize = 100;
-
-#[derive(Default)]
-pub(super) struct Stream {
-    pub(super) id: u64,
-    pub(super) pod_uid: Option<String>,
-    pub(super) stop: Option<Stop>,
-    topology: SentTopology,
-    /// The digest of the agent's map of floating IPs, once it has all orders sent.
-    floating_digest: Option<u64>,
-    /// The last values sent on this stream.
-    awaits_pods: Option<bool>,
-    peer_ranges: Option<Vec<IpNet>>,
-    is_delegated: bool,
-}
 
 impl Coordinator {
     pub(super) fn handle_opened(&mut self, stream: u64, hello: Hello, now: Instant) {
