@@ -5,6 +5,7 @@
 //! *blocking quorum*, which intersects every majority. `egress/FENCING.md` has the safety argument.
 //! No clock and no I/O.
 
+mod bounds;
 mod messages;
 mod selection;
 
@@ -17,13 +18,11 @@ use holdfast_api::v1;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
 
-use self::messages::{from_message, to_message};
+use self::messages::{NO_KEY, from_message, to_message};
 use crate::lease::{Agent, Identity};
 use crate::options::with_margin;
 use crate::placements::{Host, NO_WITNESS_LABEL, Placements};
 
-/// A lone witness would keep its own IPs forever if it were cut off.
-const MEMBERS_MIN: usize = 2;
 /// The minimum interval between two changes of the sets, and between two roll calls for the same
 /// moment.
 const CHANGE_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -33,8 +32,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A witness vouches for 5 s after an outage. One that has not stopped after this long counts as
 /// unresponsive.
 const VOUCHING_MAX: Duration = Duration::from_secs(10);
-/// The key of a set that an agent has reported. Such a set never becomes current, so it needs none.
-const NO_KEY: [u8; 32] = [0; 32];
 
 /// The witness state that an agent has reported on its latest stream.
 #[derive(Debug)]

@@ -4,12 +4,12 @@ use holdfast_api::v1;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::witness::{Witness, WitnessSet};
 
-use super::{MEMBERS_MIN, NO_KEY};
+use super::bounds::{GENERATION_MAX, MEMBERS_MIN};
 use crate::options::LEASE_MAX;
 use crate::options::to_millis;
 
-/// Generations are milliseconds since 1970. A reported one must leave room for its successors.
-const GENERATION_MAX: u64 = u64::MAX / 2;
+/// The key of a set that an agent has reported. Such a set never becomes current, so it needs none.
+pub(super) const NO_KEY: [u8; 32] = [0; 32];
 
 pub fn to_message(set: &WitnessSet) -> v1::WitnessSet {
     let member = |it: &Witness| v1::witness_set::Member {

@@ -6,7 +6,8 @@ use std::time::Instant;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::witness::{Witness, WitnessSet};
 
-use super::{MEMBERS_MIN, RESPONSE_TIMEOUT, WitnessSets, WitnessState};
+use super::bounds::MEMBERS_MIN;
+use super::{RESPONSE_TIMEOUT, WitnessSets, WitnessState};
 use crate::lease::{Agent, Identity};
 use crate::placements::{Host, Placements};
 

@@ -1,4 +1,4 @@
-//! The memory limit for parsing manifests, shared by all files and documents of one input.
+//! The limits for parsing manifests, shared by all files and documents of one input.
 //!
 //! Sizes are slight overestimates. Most bytes stay counted after their document is dropped, so the
 //! budget also bounds the parsing time.
@@ -11,6 +11,8 @@ pub const PARSED_MAX: usize = 512 << 20;
 /// The maximum nesting depth of lists and objects. The parsers, and all code that walks a value,
 /// recurse.
 pub(super) const NESTING_MAX: usize = 100;
+/// The number of errors after which reading stops.
+pub(super) const PROBLEMS_MAX: usize = 100;
 
 /// A value or a key, in a container that may be half empty.
 const VALUE_BYTES: usize = 80;

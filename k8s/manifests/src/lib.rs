@@ -39,16 +39,13 @@ use holdfast_k8s_translate as translate;
 use holdfast_statemachine::Name;
 use serde_json::{Map, Value};
 
-use budget::{Budget, ParseError};
+use budget::{Budget, PROBLEMS_MAX, ParseError};
 use document::Document;
 use documents::Documents;
 use schemas::Schemas;
 
 pub use budget::PARSED_MAX;
 pub use files::FILE_MAX;
-
-/// The number of errors after which reading stops.
-const PROBLEMS_MAX: usize = 100;
 
 /// The handling of unknown fields, duplicate keys, and wrongly typed values in unused fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

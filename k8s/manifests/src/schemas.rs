@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use k8s_openapi::schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value};
 
-use super::PROBLEMS_MAX;
+use super::budget::PROBLEMS_MAX;
 
 /// A cache of each kind's schema.
 #[derive(Debug, Default)]

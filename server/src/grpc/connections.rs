@@ -19,7 +19,7 @@ use tokio::time::{Sleep, sleep, timeout_at};
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-use super::Security;
+use super::security::Security;
 use crate::auth::Connected;
 
 /// How long to wait for a client to close its side, or to finish its TLS handshake during shutdown.

@@ -29,6 +29,7 @@ mod page;
 mod proposal;
 mod replica;
 mod same_cluster;
+mod security;
 mod set_aside;
 mod status;
 mod transport;
@@ -46,7 +47,6 @@ use std::time::{Duration, Instant};
 use axum::middleware;
 use futures::future::BoxFuture;
 use holdfast_api::FILE_DESCRIPTOR_SET;
-use holdfast_api::tls::Credentials;
 use holdfast_api::v1::agent_server::AgentServer;
 use holdfast_api::v1::cluster_server::ClusterServer;
 use holdfast_api::v1::ledger_extension_server::LedgerExtensionServer;
@@ -59,7 +59,6 @@ use tonic::service::interceptor::InterceptedService;
 use tonic_health::server::HealthReporter;
 
 pub use crate::auth as access;
-use crate::auth::Guard;
 use crate::threads::Threads;
 use agents::{AgentService, LastSeen};
 use calling_agents::CallingAgents;
@@ -75,6 +74,7 @@ use ledger_extension::ExtensionService;
 pub use lost_pods::lost_pod_addresses;
 pub use replica::Replica;
 use same_cluster::SameCluster;
+pub use security::Security;
 pub(crate) use set_aside::count_set_aside_addresses;
 pub use transport::ServeError;
 #[doc(hidden)]
@@ -85,15 +85,6 @@ pub use usage::{LedgerStats, Waiters};
 /// How long in-flight RPCs may continue after shutdown begins.
 pub const GRACE: Duration = Duration::from_secs(8);
 const READY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A server's TLS credentials and access control.
-#[derive(Clone)]
-pub struct Security {
-    /// The replica's certificate, and the CAs of its clients.
-    pub credentials: Arc<Credentials>,
-    /// Authenticates and authorizes RPCs.
-    pub guard: Arc<Guard>,
-}
 
 /// Serves clients and the other replicas on a listener until `shutdown` resolves, then drains
 /// in-flight RPCs.

@@ -18,9 +18,9 @@ use tonic::Status;
 use tonic::service::Routes;
 use tonic::transport::{Error, Server};
 
-use super::Security;
 use super::connections::{Connection, accept_connections};
 use super::gateway::SESSION_PATH;
+use super::security::Security;
 use crate::threads::Threads;
 
 /// Concurrent RPCs on one connection.

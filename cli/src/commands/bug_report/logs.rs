@@ -11,8 +11,9 @@ use kube::api::LogParams;
 use serde_json::Value;
 
 use super::archive::Archive;
+use super::install::Install;
 use super::objects::PODS_PATH;
-use super::{Install, Part};
+use super::part::Part;
 use crate::commands::names::parse_object_name;
 use crate::commands::output::eprint_line;
 

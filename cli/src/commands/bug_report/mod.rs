@@ -2,6 +2,8 @@
 //!
 //! | file | does |
 //! |---|---|
+//! | `install` | holds the Kubernetes client, and applies the timeout |
+//! | `part` | holds one JSON file, or why it is missing |
 //! | `controller` | reads the replicas' status and the ledger |
 //! | `objects` | lists Kubernetes objects and Events |
 //! | `logs` | reads the Pods' logs |
@@ -10,27 +12,27 @@
 
 mod archive;
 mod controller;
+mod install;
 mod logs;
 mod objects;
+mod part;
 mod redactor;
 
-use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::Args;
 use holdfast_api::ClientError;
 use holdfast_server::version;
 use jiff::Timestamp;
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::arguments::ClientArguments;
 use super::backup_file::Destination;
-use super::names::Namespaced;
 use super::output;
 use crate::failure::Failure;
 use archive::Archive;
+use install::Install;
+use part::Part;
 use redactor::Redactor;
 
 /// See `holdfast bug-report --help`.
@@ -40,40 +42,6 @@ pub struct BugReportArgs {
     file: Option<PathBuf>,
     #[command(flatten)]
     logs: logs::LogOptions,
-}
-
-/// One JSON file of the report, or why it is missing.
-struct Part {
-    path: String,
-    content: Result<Value, String>,
-}
-
-impl Part {
-    fn new(path: impl Into<String>, content: Result<impl Serialize, impl Display>) -> Part {
-        Part {
-            path: path.into(),
-            content: content
-                .map(|value| json!(value))
-                .map_err(|error| error.to_string()),
-        }
-    }
-}
-
-/// An install in a Kubernetes cluster.
-#[derive(Clone)]
-struct Install {
-    client: kube::Client,
-    stateful_set: Namespaced,
-    timeout: Duration,
-}
-
-impl Install {
-    /// Limits a request, so that a hanging API server or kubelet costs only that part.
-    async fn await_response<T>(&self, request: impl Future<Output = T>) -> Result<T, String> {
-        tokio::time::timeout(self.timeout, request)
-            .await
-            .map_err(|_| format!("timed out after {:?}", self.timeout))
-    }
 }
 
 /// Runs the subcommand.

@@ -7,7 +7,8 @@ use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
-use super::{Install, Part};
+use super::install::Install;
+use super::part::Part;
 
 /// The file with the Pods whose logs are read.
 pub const PODS_PATH: &str = "install/pods.json";

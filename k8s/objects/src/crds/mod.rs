@@ -27,6 +27,7 @@ use crate::text::to_yaml;
 
 pub use bounds::{ADDRESS_LENGTH_MAX, CIDR_LENGTH_MAX, EGRESS_ITEMS_MAX, RANGES_MAX};
 pub use definition::{LABEL, STANDALONE};
+pub use reservation::MADE_BY;
 
 /// The names of the CRDs that the bridge requires. Reservations and BGPPolicies are optional.
 pub const NAMES: [&str; 3] = [
@@ -37,8 +38,6 @@ pub const NAMES: [&str; 3] = [
 /// The API groups of the CRDs, each with a file in `deploy/crds`. Alongside Antrea, only the last
 /// one is applied.
 pub const GROUPS: [&str; 2] = ["crd.antrea.io", "holdfast.dev"];
-/// `madeBy` of every Reservation.
-pub const MADE_BY: &str = "holdfast";
 const YAML_HEADER: &str = "# Written by `holdfast crds`.\n";
 
 /// The CRDs of the kinds that the ledger records, sorted by group and name.

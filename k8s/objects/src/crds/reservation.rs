@@ -9,12 +9,14 @@ use super::schema::{
     age_column, array, cel_rule, conditions_schema, described, int64, integer, object, text,
 };
 
+/// `madeBy` of every Reservation.
+pub const MADE_BY: &str = "holdfast";
 /// The API server's error message for a Reservation that is created by hand.
 const READ_ONLY_MESSAGE: &str = "Reservations are read-only: Holdfast creates one for each StatefulSet that uses IPPools; \
      annotate the StatefulSet instead";
 
 pub(super) fn definition() -> Value {
-    let made_by = json!({"type": "string", "enum": [super::MADE_BY]});
+    let made_by = json!({"type": "string", "enum": [MADE_BY]});
     let properties = json!({
         "madeBy": described(made_by, "Set by Holdfast. A Reservation without this field is rejected."),
         "status": status_schema(),
