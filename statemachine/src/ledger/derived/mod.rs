@@ -39,7 +39,6 @@ use sets::{insert_into, remove_from};
 use shares::NamespaceUsage;
 use spaces::{Spaces, Tail};
 use waiters::Waiters;
-use withheld::NodesByAddress;
 
 /// All indexes.
 #[derive(Clone, Debug, Default)]
@@ -56,7 +55,7 @@ pub(super) struct Derived {
     /// The attachments of each address.
     pub(super) attached: BTreeSet<(IpAddr, AttachmentId)>,
     /// The Nodes that have each address.
-    pub(super) nodes_by_address: NodesByAddress,
+    pub(super) nodes_by_address: BTreeMap<IpAddr, BTreeSet<Name>>,
     /// The objects that name each address.
     pub(super) users_by_address: BTreeMap<IpAddr, BTreeSet<AddressUser>>,
     /// The addresses that Pods hold under each identity, by Namespace and name.

@@ -6,12 +6,10 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use super::holders::LOWEST;
-use super::{Deadline, Derive, Derived};
 use crate::command::StatefulSetId;
 use crate::packed::PackedSet;
-use crate::row::{CoolingRow, DisplacedRow, Holder, RememberedRow, SetAsideReason};
-use crate::time_note::build_doubt_key;
-use crate::{Millis, Name, PoolId, Tables};
+use crate::row::{CoolingRow, Holder, RememberedRow, SetAsideReason};
+use crate::{Millis, Name, PoolId};
 
 /// The Namespace and name of a static owner, without its network, and its ordinal or 0. Owners of
 /// different kinds may share them.
@@ -108,6 +106,26 @@ impl PreviousOwners {
             .map(|(_, address)| address)
     }
 
+    /// Adds or removes an address that is remembered.
+    pub(super) fn index_remembered(
+        &mut self,
+        address: IpAddr,
+        row: &RememberedRow,
+        is_added: bool,
+    ) {
+        let namespace = namespace_of(&row.owner);
+        self.remembered_per_namespace.count(&namespace, is_added);
+        self.remembered_by_age
+            .set(&((namespace, row.since), address), is_added);
+        self.remembered_by_owner
+            .set(&(locate_owner(&row.owner), address), is_added);
+    }
+
+    /// Adds or removes a displaced owner.
+    pub(super) fn index_displaced(&mut self, id: &StatefulSetId, is_added: bool) {
+        self.records_per_namespace.count(&id.namespace, is_added);
+    }
+
     /// Adds or removes an address that is set aside. Its two rows may change in either order.
     pub(super) fn index_set_aside(
         &mut self,
@@ -126,83 +144,6 @@ impl PreviousOwners {
             self.records_per_pool
                 .count(&(row.pool.clone(), namespace.clone()), is_added);
             self.recorded.set(&(namespace, address), is_added);
-        }
-    }
-}
-
-/// The old row with `false`, and then the new one with `true`.
-pub(super) fn list_changes<R>(old: Option<R>, new: Option<R>) -> impl Iterator<Item = (R, bool)> {
-    old.zip(Some(false)).into_iter().chain(new.zip(Some(true)))
-}
-
-impl Derive for SetAsideReason {
-    fn update_indexes(
-        derived: &mut Derived,
-        tables: &Tables,
-        address: &IpAddr,
-        old: Option<&Self>,
-        new: Option<&Self>,
-    ) {
-        if let Some(row) = tables.cooling().get(address) {
-            derived
-                .previous_owners
-                .index_set_aside(*address, &row, old.copied(), false);
-            derived
-                .previous_owners
-                .index_set_aside(*address, &row, new.copied(), true);
-        }
-    }
-}
-
-impl Derive for RememberedRow {
-    fn update_indexes(
-        derived: &mut Derived,
-        _: &Tables,
-        address: &IpAddr,
-        old: Option<&Self>,
-        new: Option<&Self>,
-    ) {
-        for (row, is_added) in list_changes(old, new) {
-            let namespace = namespace_of(&row.owner);
-            let index = &mut derived.previous_owners;
-            index.remembered_per_namespace.count(&namespace, is_added);
-            index
-                .remembered_by_age
-                .set(&((namespace, row.since), *address), is_added);
-            index
-                .remembered_by_owner
-                .set(&(locate_owner(&row.owner), *address), is_added);
-            derived
-                .deadlines
-                .set(&(row.until(), Deadline::Remembered(*address)), is_added);
-        }
-
-        derived.spaces.set_remembered(*address, new.is_some());
-        derived.requeue_if_named(*address);
-    }
-}
-
-impl Derive for DisplacedRow {
-    fn update_indexes(
-        derived: &mut Derived,
-        _: &Tables,
-        id: &StatefulSetId,
-        old: Option<&Self>,
-        new: Option<&Self>,
-    ) {
-        // This row is no owner's, and does not expire: R1.19.
-        if *id == build_doubt_key() {
-            return;
-        }
-
-        for (row, is_added) in list_changes(old, new) {
-            derived
-                .previous_owners
-                .records_per_namespace
-                .count(&id.namespace, is_added);
-            derived
-                .deadlines
-                .set(&(row.until, Deadline::Displaced(id.clone())), is_added);
         }
     }
 }

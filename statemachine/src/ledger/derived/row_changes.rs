@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::previous_owners::list_changes;
 use super::sets::{insert_into, remove_from};
 use super::waiters::Waiter;
 use super::{Deadline, Derive, Derived};
@@ -12,13 +11,14 @@ use crate::floating::FloatingRow;
 use crate::holder::Holder;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
 use crate::row::{
-    AdoptionRow, AgentRow, AllocationOrder, AttachmentRow, ConfirmedRow, CoolingRow, EgressItemRow,
-    EgressRest, EgressRow, EgressSpread, GrantRow, IdentityRow, LostRow, NodeRow, OrdinalRow,
-    PlacementRow, PoolOptions, PoolRow, PoolUse, PoolUser, PoolWork, ReservationRow, RetiredRow,
-    RunningRow,
+    AdoptionRow, AgentRow, AllocationOrder, AttachmentRow, ConfirmedRow, CoolingRow, DisplacedRow,
+    EgressItemRow, EgressRest, EgressRow, EgressSpread, GrantRow, IdentityRow, LostRow, NodeRow,
+    OrdinalRow, PlacementRow, PoolOptions, PoolRow, PoolUse, PoolUser, PoolWork, RememberedRow,
+    ReservationRow, RetiredRow, RunningRow, SetAsideReason,
 };
 use crate::session::{ExclusionRow, Liveness, Session};
 use crate::settings::Settings;
+use crate::time_note::build_doubt_key;
 use crate::witness::Witnesses;
 use crate::{Family, Name, Tables, pool_spec};
 
@@ -31,6 +31,11 @@ macro_rules! nothing_is_derived_from {
 }
 
 nothing_is_derived_from!(PoolUse, EgressRest, RunningRow, ConfirmedRow);
+
+/// The old row with `false`, and then the new one with `true`.
+fn list_changes<R>(old: Option<R>, new: Option<R>) -> impl Iterator<Item = (R, bool)> {
+    old.zip(Some(false)).into_iter().chain(new.zip(Some(true)))
+}
 
 /// The labels of its Namespace decide whether a pool inherits its addresses: R29.17.
 impl Derive for FloatingRow {
@@ -345,6 +350,69 @@ impl Derive for CoolingRow {
             && let Some(pool) = derived.spaces.pool_containing(*address).cloned()
         {
             derived.waiters.freed(&pool, *address);
+        }
+    }
+}
+
+impl Derive for SetAsideReason {
+    fn update_indexes(
+        derived: &mut Derived,
+        tables: &Tables,
+        address: &IpAddr,
+        old: Option<&Self>,
+        new: Option<&Self>,
+    ) {
+        if let Some(row) = tables.cooling().get(address) {
+            derived
+                .previous_owners
+                .index_set_aside(*address, &row, old.copied(), false);
+            derived
+                .previous_owners
+                .index_set_aside(*address, &row, new.copied(), true);
+        }
+    }
+}
+
+impl Derive for RememberedRow {
+    fn update_indexes(
+        derived: &mut Derived,
+        _: &Tables,
+        address: &IpAddr,
+        old: Option<&Self>,
+        new: Option<&Self>,
+    ) {
+        for (row, is_added) in list_changes(old, new) {
+            derived
+                .previous_owners
+                .index_remembered(*address, row, is_added);
+            derived
+                .deadlines
+                .set(&(row.until(), Deadline::Remembered(*address)), is_added);
+        }
+
+        derived.spaces.set_remembered(*address, new.is_some());
+        derived.requeue_if_named(*address);
+    }
+}
+
+impl Derive for DisplacedRow {
+    fn update_indexes(
+        derived: &mut Derived,
+        _: &Tables,
+        id: &StatefulSetId,
+        old: Option<&Self>,
+        new: Option<&Self>,
+    ) {
+        // This row is no owner's, and does not expire: R1.19.
+        if *id == build_doubt_key() {
+            return;
+        }
+
+        for (row, is_added) in list_changes(old, new) {
+            derived.previous_owners.index_displaced(id, is_added);
+            derived
+                .deadlines
+                .set(&(row.until, Deadline::Displaced(id.clone())), is_added);
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Indexes of the addresses that Nodes have and that other objects name, and what each pool
 //! withholds (R25.1).
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::sets::{insert_into, remove_from};
@@ -9,9 +8,6 @@ use super::{Derive, Derived};
 use crate::address_user::{AddressUser, NamedAddresses};
 use crate::row::{Clock, NodeAddresses, PoolExclusions};
 use crate::{Mode, Name, PoolId, Range, Tables, Withheld, pool_spec, rules};
-
-/// The Nodes that have each address.
-pub(in crate::ledger) type NodesByAddress = BTreeMap<IpAddr, BTreeSet<Name>>;
 
 impl Derive for Clock {
     fn update_indexes(
