@@ -476,6 +476,8 @@ fn many_of_one_pool() {
         strict: false,
     };
     bench.apply(vec![Action::PutPool(external.clone())]);
+
+    // Half of the Nodes are in each zone, so a selector for the other zone moves every address.
     let node = |n: u32| PutNode {
         name: format!("node-{n}").into(),
         uid: "u".into(),
@@ -485,6 +487,7 @@ fn many_of_one_pool() {
         kubelet: Kubelet::Ready,
     };
     bench.apply((0..20).map(|n| Action::PutNode(node(n))).collect());
+
     let egress = |n: u32| PutEgress {
         name: format!("egress-{n}").into(),
         uid: "u".into(),
@@ -498,6 +501,7 @@ fn many_of_one_pool() {
     };
     bench.apply((0..1_000).map(|n| Action::PutEgress(egress(n))).collect());
     bench.drain();
+
     let gone = |kind, name: &str| {
         Action::DeletePool(DeletePool {
             pool: PoolId {
@@ -507,6 +511,7 @@ fn many_of_one_pool() {
             uid: "u".into(),
         })
     };
+
     let mut other = external.clone();
     other
         .node_selector
@@ -516,10 +521,12 @@ fn many_of_one_pool() {
         "the selector of an ExternalIPPool moves 1,000 addresses",
         vec![Action::PutPool(other)],
     );
+
     bench.behind(
         "an ExternalIPPool goes that 1,000 Egresses have addresses of",
         vec![gone(PoolKind::ExternalIpPool, "x")],
     );
+
     bench.apply(vec![v4_pool("a", 1_000_000, 1_000_000, 0)]);
     for part in 0..5 {
         let sets = (0..1_000).map(|n| {
@@ -534,10 +541,12 @@ fn many_of_one_pool() {
         bench.apply(sets.collect());
         bench.drain();
     }
+
     bench.behind(
         "an IPPool goes that 5,000 reservations name",
         vec![gone(PoolKind::IpPool, "a")],
     );
+
     bench.apply(vec![v4_pool("b", 3_000_000, 60_000, 0)]);
     let seen = |n: u32| Observed {
         address: Ipv4Addr::from(BASE + 3_000_000 + n).into(),
@@ -549,6 +558,8 @@ fn many_of_one_pool() {
         entries: (0..10_000).map(seen).collect(),
         gone: vec![],
     });
+
+    // One entry may record only a part, so the command is repeated until it changes nothing.
     let mut entries = 0;
     let mut longest = Duration::ZERO;
     loop {
@@ -559,6 +570,7 @@ fn many_of_one_pool() {
             break;
         }
     }
+
     say(
         &format!("10,000 addresses of others are observed, {entries} entries: the longest"),
         longest,

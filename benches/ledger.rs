@@ -247,6 +247,8 @@ fn block(c: &mut Criterion) {
         "10.0.0.0/12",
         Some(subnet),
     )]);
+
+    // The seed is fixed, so that every run measures the same pool.
     let mut random = 0x9e37_79b9_7f4a_7c15_u64;
     let first = u32::from_be_bytes([10, 0, 0, 2]);
     let hole = u32::from_be_bytes([10, 15, 250, 0]);
@@ -256,13 +258,16 @@ fn block(c: &mut Criterion) {
         random = random
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
+
         let free = (hole..hole + 64).contains(&address);
         run = if random >> 63 == 0 { run + 1 } else { 0 };
+        // A free run outside the hole is cut at 60, so that the block does not fit there.
         if !free && (run == 0 || run > 60) {
             run = 0;
             asked.push(address);
         }
     }
+
     for some in asked.chunks(1_000) {
         let grant = |address: &u32| {
             Action::Grant(Grant {
@@ -277,6 +282,7 @@ fn block(c: &mut Criterion) {
         };
         bench.apply(some.iter().map(grant).collect());
     }
+
     let id = StatefulSetId {
         namespace: "default".into(),
         name: "web".into(),
@@ -293,6 +299,7 @@ fn block(c: &mut Criterion) {
         when_deleted: Retention::Release,
         rolled_out: true,
     };
+
     c.bench_function("reserve a block of 64 in a /12 half taken at random", |b| {
         b.iter_custom(|times| {
             let mut spent = Duration::ZERO;
@@ -304,8 +311,11 @@ fn block(c: &mut Criterion) {
                 };
                 let (took, applied) = bench.timed(vec![Action::Reserve(reserve)]);
                 spent += took;
+
                 let outcome = applied.outcomes[0].as_ref().expect("reserved");
                 assert_eq!(outcome.granted[0].count, 64);
+
+                // The release is not timed. It frees the block for the next iteration.
                 let release = ReleaseReservation {
                     id: id.clone(),
                     uid: "u".into(),

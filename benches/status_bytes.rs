@@ -96,10 +96,12 @@ async fn main() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let config = directory.path().join("holdfast.toml");
     configure(&config, options.rates[0]);
+
     let fixture = Fixture::empty().await;
     let mut harness = fixture.start_group(&["--config", config.to_str().expect("text")]);
     let namespace = harness.namespace("bench").await;
     fill(&harness, &namespace, options.addresses).await;
+
     println!(
         "{:<10} {:>14} {:>28} {:>10} {:>28} {:>22}",
         "rate",
@@ -109,6 +111,7 @@ async fn main() {
         "API server's memory",
         "reservation p50, max"
     );
+
     for rate in &options.rates {
         configure(&config, *rate);
         (0..3).for_each(|replica| harness.group.kill(replica));
@@ -116,9 +119,12 @@ async fn main() {
         harness.rotate_token().await;
         (0..3).for_each(|replica| harness.group.start_replica(replica));
         harness.seen().await;
+
+        // The revisions that were written earlier must not count towards this rate's size.
         harness.control_plane().compact_etcd();
         let sessions = harness.leader_sessions();
         let before = Sample::take(&harness);
+
         let api = harness.api.clone();
         let reserving = tokio::spawn(reserve(
             api,
@@ -130,9 +136,11 @@ async fn main() {
             deleted,
             missing,
         } = change_pods(&harness, &namespace, &options).await;
+
         let after = Sample::take(&harness);
         let mut waits = reserving.await.expect("it ends");
         waits.sort_unstable();
+
         let size = |bytes: Option<u64>| {
             bytes.map_or_else(|| "unknown".to_owned(), |bytes| ByteSize(bytes).to_string())
         };
@@ -155,6 +163,7 @@ async fn main() {
                 waits[waits.len() - 1].as_millis()
             ),
         );
+
         let asked = options.seconds * u64::from(options.changes) / 2;
         println!(
             "({deleted} of {asked} Pods were deleted in time, and {missing} were not recreated by the end.)"

@@ -354,6 +354,7 @@ async fn reservations(count: usize, steps: bool) -> Run {
     let harness = harness().await;
     let namespace = harness.namespace("bench").await;
     let (mut told, watching) = seen(&harness.api, Kind::IpPool);
+
     harness
         .api
         .create(
@@ -366,20 +367,25 @@ async fn reservations(count: usize, steps: bool) -> Run {
             ),
         )
         .await;
+
     let in_force =
         |it: Option<&Value>| it.is_some_and(|it| it["status"]["usage"]["total"].as_u64() > Some(0));
     harness
         .api
         .until(Kind::IpPool, "", "bench", "its addresses", in_force)
         .await;
+
     // The API server takes longer for its first StatefulSet, so this one is not measured.
     harness
         .api
         .create(Kind::StatefulSet, &set(&namespace, "warm-up", 1, ""))
         .await;
+
     // The bridge leaves time between two writes of a pool's status. After this pause, the next
     // write goes at once.
     tokio::time::sleep(Duration::from_millis(500)).await;
+
+    // A StatefulSet counts once the status has the addresses of all its replicas.
     let whole = |pool: &Value| {
         let mut held = BTreeMap::<String, u32>::new();
         for entry in pool["status"]["ipAddresses"]
@@ -398,8 +404,10 @@ async fn reservations(count: usize, steps: bool) -> Run {
             .collect()
     };
     let watching_all = tokio::spawn(async move { all(&mut told, count, whole).await });
+
     let ledger = Client::new(&harness.group.endpoints).expect("there are endpoints");
     let reserving = steps.then(|| tokio::spawn(reserved(ledger, count)));
+
     let mut created = BTreeMap::new();
     let mut answered = BTreeMap::new();
     for at in 0..count {
@@ -415,6 +423,7 @@ async fn reservations(count: usize, steps: bool) -> Run {
         answered.insert(name, Instant::now());
     }
     let last_created = Instant::now();
+
     let seen = watching_all.await.expect("all are seen");
     if let Some(reserving) = reserving {
         let reserved = tokio::time::timeout(PATIENCE, reserving)
@@ -431,6 +440,7 @@ async fn reservations(count: usize, steps: bool) -> Run {
         );
         print_writes(&harness.asked());
     }
+
     watching.abort();
     run(&created, last_created, &seen)
 }
@@ -478,6 +488,7 @@ async fn addresses(count: usize) -> Run {
 
 async fn failover() -> Run {
     const EGRESSES: usize = 1_000;
+
     let harness = harness().await;
     harness
         .api
@@ -486,11 +497,14 @@ async fn failover() -> Run {
             &external_pool("bench", &[range("10.96.0.1", "10.96.15.250")]),
         )
         .await;
+
+    // At 120 each, nine Nodes still have room for all Egresses.
     for at in 0..10 {
         let mut node = node(&format!("node-{at}"));
         node["metadata"]["annotations"] = json!({"node.antrea.io/max-egress-ips": "120"});
         harness.api.create(Kind::Node, &node).await;
     }
+
     let (mut told, watching) = seen(&harness.api, Kind::Egress);
     create_egresses(&harness, EGRESSES).await;
     let node_of = |egress: &Value| {
@@ -508,6 +522,7 @@ async fn failover() -> Run {
         }
     };
     all(&mut told, EGRESSES, placed).await;
+
     let carried: Vec<String> = harness
         .api
         .list(Kind::Egress)
@@ -521,13 +536,17 @@ async fn failover() -> Run {
                 .to_owned()
         })
         .collect();
+
+    // Watch events from before the failure must not count as moves.
     while told.try_recv().is_ok() {}
+
     let lost = Instant::now();
     let status = json!({"status": {"conditions": [ready("False")]}});
     harness
         .api
         .patch_status(Kind::Node, "", "node-3", "bench", &status)
         .await;
+
     let elsewhere = |egress: &Value| {
         let name = egress["name"].as_str().unwrap_or_default().to_owned();
         let node = node_of(egress);
@@ -539,6 +558,8 @@ async fn failover() -> Run {
     };
     let seen = all(&mut told, carried.len(), elsewhere).await;
     watching.abort();
+
+    // Every move is timed from the failure of the Node.
     let created = carried.iter().map(|name| (name.clone(), lost)).collect();
     run(&created, lost, &seen)
 }

@@ -22,6 +22,7 @@ pub async fn measure() {
     create(&harness).await;
     let before = placements(&harness, EGRESSES).await;
     let carrier = before.values().next().expect("there are some");
+
     let namespace = harness.namespace("takeover").await;
     let pods: Vec<Value> = (0..PODS)
         .map(|at| {
@@ -35,19 +36,26 @@ pub async fn measure() {
         .collect();
     stub_pods::put(harness.control_plane(), &pods);
     catch_up(&harness).await;
+
+    // The watch must have reported every Egress before the timing begins.
     let (mut told, watching) = seen(&harness.api, Kind::Egress);
     let name = |egress: &Value| vec![egress["name"].as_str().unwrap_or_default().to_owned()];
     all(&mut told, EGRESSES, name).await;
+
     let former = harness.leader().await;
     harness.group.kill(former);
     let killed = Instant::now();
+
+    // The Node fails after the leader, so that only the new leader can move its IPs.
     let lost = json!({"status": {"conditions": [ready("False")]}});
     harness
         .api
         .patch_status(Kind::Node, "", carrier, "bench", &lost)
         .await;
+
     let leader = harness.leader_but(Some(former)).await;
     let elected = Instant::now();
+
     let moved = async {
         loop {
             let (at, egress) = told.recv().await.expect("the watch goes on");
@@ -60,6 +68,7 @@ pub async fn measure() {
         }
     };
     let first = tokio::time::timeout(LIMIT, moved).await.ok();
+
     let millis = |duration: Duration| duration.as_secs_f64() * 1e3;
     println!(
         "{PODS} Pods (stubs in etcd), {EGRESSES} Egresses on {NODES} Nodes; the leader and a Node are lost:"
@@ -68,6 +77,7 @@ pub async fn measure() {
         "  until another leader is elected: {:.0} ms",
         millis(elected - killed)
     );
+
     let until = |end: Option<Instant>| match end {
         Some(end) => format!("{:.0} ms", millis(end.saturating_duration_since(elected))),
         None => format!("more than {:.0} ms", millis(elected.elapsed())),
@@ -77,6 +87,7 @@ pub async fn measure() {
         until(first),
         millis(GOAL)
     );
+
     let compared = within(LIMIT, async || is_working(&harness).await)
         .await
         .then(Instant::now);
@@ -84,6 +95,7 @@ pub async fn measure() {
         "  from then until all Pods are listed and compared: {}",
         until(compared)
     );
+
     let process = harness.group.replicas[leader]
         .as_ref()
         .expect("it runs")
@@ -92,6 +104,7 @@ pub async fn measure() {
         "  VmHWM of the new leader: {} MiB",
         most_memory_of(process) >> 20
     );
+
     watching.abort();
     stub_pods::remove(harness.control_plane(), &namespace);
 }

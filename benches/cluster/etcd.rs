@@ -58,6 +58,7 @@ pub async fn measure(load: Load, tls: bool) -> Measured {
     let access = certificates
         .as_ref()
         .map_or_else(Access::default, Certificates::access);
+
     let scheme = if tls { "https" } else { "http" };
     let urls: Vec<_> = addresses
         .iter()
@@ -67,6 +68,7 @@ pub async fn measure(load: Load, tls: bool) -> Measured {
     let all = [0, 1, 2]
         .map(|number| format!("m{number}={}", peers[number]))
         .join(",");
+
     let members = [0, 1, 2].map(|number| {
         let mut etcd = std::process::Command::new(tool("etcd"));
         etcd.args([
@@ -88,6 +90,7 @@ pub async fn measure(load: Load, tls: bool) -> Measured {
             "--initial-advertise-peer-urls",
             &peers[number],
         ]);
+
         if let Some(certificates) = &certificates {
             // With one TLS port for both, etcd passes gRPC through Go's slower HTTP server.
             let http = format!("https://{}", free_addresses(1)[0]);
@@ -95,8 +98,11 @@ pub async fn measure(load: Load, tls: bool) -> Measured {
             etcd.args(certificates.options(""))
                 .args(certificates.options("peer-"));
         }
+
         Process::start(etcd.current_dir(&directory))
     });
+
+    // The load goes to the leader, because a follower would add a hop to each put.
     let connect = |number: usize| BareClient::new(&addresses[number], &access);
     let leader = eventually("etcd has a leader", async || {
         for number in 0..3 {
@@ -110,6 +116,7 @@ pub async fn measure(load: Load, tls: bool) -> Measured {
         None
     })
     .await;
+
     load.run(
         || Putting(connect(leader)),
         members.each_ref().map(Process::id),

@@ -38,16 +38,19 @@ impl Replicas {
         let (host, _) = endpoints[0]
             .split_once(':')
             .context("an endpoint is host:port")?;
+
         let certificates = directory.join("certificates");
         let roles = directory.join("roles.yaml");
         let made = run(command()
             .args(["certs", "--replica", &format!("replicas={host}"), "--dir"])
             .arg(&certificates));
         ensure!(made.code == 0, "holdfast certs: {}", made.err);
+
         fs::write(
             &roles,
             format!("node: {{users: [\"{USER}\"]}}\nadmin: {{groups: [\"holdfast:admins\"]}}\n"),
         )?;
+
         let members: Vec<_> = NAMES
             .iter()
             .zip(endpoints)
@@ -61,6 +64,7 @@ impl Replicas {
             endpoints: endpoints.join(","),
             directory: directory.to_owned(),
         };
+
         for (name, endpoint) in NAMES.into_iter().zip(endpoints) {
             let mut serve = command_of(Path::new("setpriv"));
             serve
@@ -81,6 +85,7 @@ impl Replicas {
                 .arg(directory.join(name))
                 .arg("--roles-file")
                 .arg(&roles);
+
             for (flag, file) in [
                 ("--cert-file", "tls.crt"),
                 ("--key-file", "tls.key"),
@@ -90,18 +95,21 @@ impl Replicas {
                     .arg(flag)
                     .arg(certificates.join("replicas").join(file));
             }
+
             // A debug build runs in CI, and keeps the tests' election timeouts.
             if !cfg!(debug_assertions) {
                 for (variable, _) in SLOW_ELECTIONS {
                     serve.env_remove(variable);
                 }
             }
+
             let log = File::create(log_file(directory, name))?;
             serve
                 .args(options)
                 .stdin(Stdio::null())
                 .stdout(log.try_clone()?)
                 .stderr(log);
+
             replicas.processes.push(
                 serve
                     .spawn()
@@ -109,6 +117,7 @@ impl Replicas {
             );
             replicas.commands.push(serve);
         }
+
         Ok(replicas)
     }
 

@@ -161,6 +161,7 @@ async fn time_calls(cluster: &Cluster) {
 async fn time_claims(cluster: &Cluster) {
     const CALLS: usize = 30;
     const ROUNDS: usize = 5;
+
     cluster.install_multus();
     let config = json!({"cniVersion": "1.1.0", "name": "vms", "allowPersistentIPs": true, "ipam": {"type": "holdfast-ipam", "pools": ["vms"]}});
     let object = |version: &str, kind: &str, name: &str, spec: Value| json!({"apiVersion": format!("k8s.cni.cncf.io/{version}"), "kind": kind, "metadata": {"name": name}, "spec": spec});
@@ -174,6 +175,7 @@ async fn time_claims(cluster: &Cluster) {
         pool("vms", "10.94.0.2", "10.94.255.254", "10.94.0.1/16"),
         network,
     ]);
+
     for round in 0..ROUNDS {
         let claims = (1..=CALLS)
             .map(|call| format!("vm-{round}-{call}"))
@@ -192,6 +194,7 @@ async fn time_claims(cluster: &Cluster) {
                 .collect::<Vec<_>>(),
         );
         cluster.kube("wait --for=jsonpath={.status.ips[0]} --timeout=120s ipamclaims --all");
+
         let mut uids = Vec::new();
         for kind in ["plain", "claim"] {
             let name = format!("{kind}-{round}");
@@ -203,6 +206,7 @@ async fn time_claims(cluster: &Cluster) {
                 .collect::<Value>()
                 .to_string()
                 .into();
+
             cluster.apply(&[launcher]);
             cluster.running(&name).await;
             uids.push(format!(
@@ -212,6 +216,8 @@ async fn time_claims(cluster: &Cluster) {
                 ))
             ));
         }
+
+        // The two kinds alternate, so that a change in the machine's load affects both alike.
         let calls = format!(
             "echo holdfast-ipam > /run/timed
             export CNI_COMMAND=ADD CNI_PATH=/ CNI_NETNS=$(ls -t /run/netns/* | head -n 1)
@@ -224,12 +230,14 @@ async fn time_claims(cluster: &Cluster) {
         );
         cluster.on(1, &calls).expect(0);
     }
+
     let [plain, claim] = ["plain", "claim"]
         .map(|kind| percentile(&mut read_times(cluster, &format!("/run/claims.{kind}")), 50));
     println!(
         "first ADD with an IPAMClaim: p50 {claim:.1?}, {:.2} × the {plain:.1?} without one",
         claim.div_duration_f64(plain)
     );
+
     cluster.on(1, "rm /run/times.*").expect(0);
     cluster.kube("delete pods,ipamclaims --all");
 }

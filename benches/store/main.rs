@@ -258,6 +258,7 @@ fn history_of(changes: u64) {
     };
     granting.apply([Action::PutSettings(rows)]);
     granting.entries(HELD / 40, 40);
+
     let (cpu, written) = spent();
     let mut slowest = Duration::ZERO;
     let mut commands = 0;
@@ -267,11 +268,13 @@ fn history_of(changes: u64) {
         granting.granted += 32;
         let pairs = (made..made + 32).flat_map(|n| [release(&owner(n - HELD)), grant(n)]);
         let entry = granting.next(pairs);
+
         let begin = Instant::now();
         granting.store.apply(&entry, &[0; 100]).unwrap();
         slowest = slowest.max(begin.elapsed());
         commands += 64;
     }
+
     let (cpu_now, written_now) = spent();
     println!(
         "history of {changes} changes: made with {:?} of CPU and {} bytes written a command; slowest entry {slowest:?}; {} bytes on disk",
@@ -279,6 +282,8 @@ fn history_of(changes: u64) {
         (written_now - written) / u64::from(commands),
         bytes_below(dir.path())
     );
+
+    // The seed is fixed, so that every run makes the same queries.
     let mut next = 1u64;
     let mut random = |below: u64| {
         next = next
@@ -286,6 +291,7 @@ fn history_of(changes: u64) {
             .wrapping_add(1_442_695_040_888_963_407);
         (next >> 33) % below
     };
+
     let store = &granting.store;
     let mut took = Vec::new();
     for _ in 0..2_000 {
@@ -300,6 +306,7 @@ fn history_of(changes: u64) {
         &format!("history of {changes} changes: of an address"),
         took,
     );
+
     let mut took = Vec::new();
     for _ in 0..200 {
         let owner = format!(
