@@ -22,7 +22,7 @@ use crate::node::running::Running;
 use crate::node::{bootstrap, obsolete_data, reachability};
 use crate::request::Proposed;
 use crate::state_machine::store_writer;
-use crate::status::{MemberId, MemberStatus, Phase, Role, Status};
+use crate::status::{Build, MemberId, MemberStatus, Phase, Role, Status};
 use crate::telemetry::{Metrics, Traces};
 use crate::time::deadline::pause_before_retry;
 use crate::time::leader_clock::wall_clock_ms;
@@ -394,13 +394,24 @@ impl Node {
                 .replication
                 .as_ref()
                 .and_then(|all| all.get(node).copied().flatten());
+
+            // A new leader serves before its first poll, and needs none for itself.
+            let (free_bytes, build) = if *node == metrics.id && metrics.state == ServerState::Leader
+            {
+                (Some(status.free_bytes), Some(Build::current()))
+            } else {
+                (
+                    self.replica.watermark.voter_free_bytes(*node),
+                    self.replica.builds.get(*node),
+                )
+            };
             status.members.push(MemberStatus {
                 id,
                 voter: membership.voter_ids().any(|voter| voter == *node),
                 leader,
                 matched: matched.map(|id| id.index),
-                free_bytes: self.replica.watermark.voter_free_bytes(*node),
-                build: self.replica.builds.get(*node),
+                free_bytes,
+                build,
                 diverged: running.comparison.has_diverged(*node),
             });
         }

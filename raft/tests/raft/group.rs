@@ -29,6 +29,28 @@ async fn any_replica_accepts_a_proposal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_describes_itself_before_its_first_poll() {
+    let mut cluster = Cluster::formed(3).await;
+
+    // Each replica then has its only round at its start, before any election.
+    cluster.retune(|config| config.timings.housekeeping = Duration::from_hours(1));
+    let names: Vec<String> = cluster.replicas.keys().cloned().collect();
+    for name in &names {
+        cluster.kill(name);
+    }
+    cluster.start_all().await;
+    cluster.ready().await;
+
+    let leader = cluster.leader().await;
+    let members = cluster.node(&leader).members().await;
+    let own = members.iter().find(|member| member.id.name == leader);
+    assert!(
+        own.is_some_and(|own| own.free_bytes > Some(0) && own.build.is_some()),
+        "{members:#?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_replicas_work_with_two_gone() {
     let mut cluster = Cluster::formed(5).await;
     for _ in 0..2 {
