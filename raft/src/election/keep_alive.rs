@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::Duration;
 
 use tokio::task::JoinSet;
 
 use super::leadership::Leadership;
 use crate::network::Network;
 use crate::network::members::Members;
-use crate::types::NodeId;
+use crate::types::{NodeId, Vote};
 
 /// The most unanswered keep-alives to one member. Over a slow link, a late response still renews
 /// the lease.
@@ -25,26 +25,47 @@ pub(crate) async fn send_keep_alives(
     members: Members,
     leadership: Arc<Leadership>,
 ) {
-    // openraft 0.9.25 checks its timers every one and a half heartbeats (`Raft::new`).
-    let overdue_after = (network.heartbeat * 2).min(network.lease_time / 2);
-    let mut unanswered: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
+    let pause_min = network.heartbeat / 2;
 
-    loop {
-        tokio::time::sleep(network.heartbeat / 2).await;
-        let Some(vote) = leadership.find_own_vote() else {
-            unanswered.clear();
-            continue;
-        };
+    while let Some(vote) = leadership.wait_for_own_vote().await {
+        // A follower acknowledges keep-alives only after the first append.
+        tokio::time::sleep(pause_min).await;
 
-        for (node, member, _) in members.all() {
-            let acknowledged = network.lease.find_last_ack(node, vote.leader_id.term);
-            let is_overdue = acknowledged.is_none_or(|sent| Instant::now() >= sent + overdue_after);
-
-            let calls = unanswered.entry(node).or_default();
-            while calls.try_join_next().is_some() {}
-            if node != network.node && is_overdue && calls.len() < UNANSWERED_MAX {
-                calls.spawn(network.clone().send_keep_alive(node, member, vote));
-            }
+        let mut unanswered = BTreeMap::new();
+        while leadership.find_own_vote() == Some(vote) {
+            let next_due = send_overdue(&network, &members, vote, &mut unanswered);
+            tokio::time::sleep(next_due.max(pause_min)).await;
         }
     }
+}
+
+/// Returns the time until the first member can be overdue, which is zero if one is.
+fn send_overdue(
+    network: &Network,
+    members: &Members,
+    vote: Vote,
+    unanswered: &mut BTreeMap<NodeId, JoinSet<()>>,
+) -> Duration {
+    // openraft 0.9.25 checks its timers every one and a half heartbeats (`Raft::new`).
+    let overdue_after = (network.heartbeat * 2).min(network.lease_time / 2);
+    let mut next_due = overdue_after;
+
+    for (node, member, _) in members.all() {
+        if node == network.node {
+            continue;
+        }
+
+        let acknowledged = network.lease.find_last_ack(node, vote.leader_id.term);
+        let due_in = acknowledged.map_or(Duration::ZERO, |sent| {
+            overdue_after.saturating_sub(sent.elapsed())
+        });
+        next_due = next_due.min(due_in);
+
+        let calls = unanswered.entry(node).or_default();
+        while calls.try_join_next().is_some() {}
+        if due_in.is_zero() && calls.len() < UNANSWERED_MAX {
+            calls.spawn(network.clone().send_keep_alive(node, member, vote));
+        }
+    }
+    next_due
 }

@@ -92,6 +92,17 @@ impl Leadership {
         is_elected.then_some(server.vote)
     }
 
+    /// Waits until [`Leadership::find_own_vote`] finds one. Returns `None` if openraft stops first.
+    pub(crate) async fn wait_for_own_vote(&self) -> Option<Vote> {
+        let mut server = self.raft.server_metrics();
+        loop {
+            if let Some(vote) = self.find_own_vote() {
+                return Some(vote);
+            }
+            server.changed().await.ok()?;
+        }
+    }
+
     /// Steps down in this term and pauses appends, so that the voters' leader leases expire.
     ///
     /// The lease is not restored if the transfer fails, because the successor may still receive the

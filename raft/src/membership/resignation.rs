@@ -31,11 +31,9 @@ pub(crate) struct Resignation {
 impl Resignation {
     pub(crate) async fn run(self) {
         let mut resignations = Vec::new();
-        loop {
+        while let Some(vote) = self.transfer.leadership.wait_for_own_vote().await {
+            // This paces the retries of a resignation that has failed.
             tokio::time::sleep(self.interval).await;
-            let Some(vote) = self.transfer.leadership.find_own_vote() else {
-                continue;
-            };
 
             let handover = self.wait_for_handover(vote, &mut resignations).await;
             let why = self.transfer.fitness.assess().describe_problem();
