@@ -57,9 +57,17 @@ impl Threads {
                         .expect("one was spawned")
                         .unwrap_or_else(|it| resume_unwind(it.into_panic()));
                 }
+                // One of them polls the network already. Waking another would be most of what an
+                // idle replica does.
+                Err(_) if self.are_all_parked() => {}
                 Err(_) => drop(self.handle().spawn(async {})),
             }
         }
+    }
+
+    fn are_all_parked(&self) -> bool {
+        let metrics = self.handle().metrics();
+        (0..metrics.num_workers()).all(|worker| metrics.worker_park_unpark_count(worker) % 2 == 1)
     }
 }
 
@@ -94,5 +102,27 @@ mod tests {
         };
         let threads = Threads::start("test", 8).expect("they start");
         assert_eq!(threads.run(both).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn idle_threads_are_not_woken() {
+        let threads = Threads::start("test", 2).expect("they start");
+        let metrics = threads.handle().metrics();
+        let count_parks = || [0, 1].map(|worker| metrics.worker_park_count(worker));
+
+        // The threads take an unknown time to start and to park.
+        let quiet_period = async {
+            loop {
+                let before = count_parks();
+                tokio::time::sleep(POLL_GAP_MAX * 10).await;
+                if count_parks() == before && threads.are_all_parked() {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            () = quiet_period => {}
+            () = threads.run(tokio::time::sleep(Duration::from_secs(20))) => panic!("they never rest"),
+        }
     }
 }
