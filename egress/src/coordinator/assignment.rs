@@ -1,5 +1,6 @@
 //! Assigns egress IPs, points the Pods' routes at them, and reports their state.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::Instant;
@@ -127,6 +128,15 @@ impl Coordinator {
         let find_used_block =
             |hosted: &v1::CarriedAddress| hosted.realised.then_some(hosted.kept_shared_block);
 
+        // A Node's first report to a leader needs this for each of its IPs, and most others for none.
+        let placed_here = LazyCell::new(|| {
+            self.placements
+                .list_placed()
+                .filter(|(_, host)| *host == node)
+                .map(|(item, _)| (item.address, item.assignment.epoch))
+                .collect::<BTreeSet<_>>()
+        });
+
         for hosted in &report.carried {
             let Ok(address) = hosted.address.parse() else {
                 continue;
@@ -156,10 +166,7 @@ impl Coordinator {
 
             // No Node has had the IP after its current placement. So a report of that outranks the
             // routes that a new leader has adopted, which may be stale.
-            let is_current = self.placements.list_placed().any(|(item, host)| {
-                item.assignment.epoch == hosted.epoch && item.address == address && host == node
-            });
-            if is_current {
+            if placed_here.contains(&(address, hosted.epoch)) {
                 let mut ports = SharedPorts::from_route(block, node.clone(), true);
                 ports.record_use(node, block, hosted.epoch);
                 self.shared_ports.insert(address, ports);
