@@ -1,19 +1,21 @@
 //! The manual's `helm upgrade` and `helm rollback`, from the chart and the image of each release,
-//! on real kubelets. Pods send through their Egress all the time, and every timeout has its
-//! default.
+//! on real kubelets. TCP and UDP pass through an Egress and floating IPs all the time, and every
+//! timeout has its default.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use holdfast_e2e::case;
 use holdfast_e2e::cluster::nodes::{Cluster, NODES};
 use holdfast_e2e::cluster::traffic::Traffic;
+use holdfast_e2e::cluster::workloads::{pod, set_of};
 use holdfast_e2e::lan::{self, Fixture, Suite};
 use holdfast_e2e::manual::{Page, Terminal};
 use holdfast_e2e::tools::{HELMS, Release, tool};
 use holdfast_statemachine::rules::NEWEST;
 use holdfast_test_support::{ROOT, eventually};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const NETWORK: &str =
@@ -174,22 +176,63 @@ impl Site {
         ));
     }
 
+    /// Starts a StatefulSet with a Pod on each Node, so that one shares its Node with the leader and
+    /// one with the egress IP. Returns each Pod's own IP and its floating IP.
+    async fn start_floating_pods(&self) -> Vec<(IpAddr, IpAddr)> {
+        let pool = json!({
+            "apiVersion": "crd.antrea.io/v1beta1",
+            "kind": "ExternalIPPool",
+            "metadata": {"name": "floating", "annotations": {"holdfast.dev/floating": "true"}},
+            "spec": {"ipRanges": [{"start": "10.88.201.10", "end": "10.88.201.19"}], "nodeSelector": {}},
+        });
+
+        let mut web = self.cluster.in_networks("host-local", pod("web", "", ""));
+        web["metadata"]["annotations"] = json!({"holdfast.dev/floating-ip-pools": "floating"});
+        web["spec"]["topologySpreadConstraints"] = json!([{
+            "maxSkew": 1,
+            "topologyKey": "kubernetes.io/hostname",
+            "whenUnsatisfiable": "DoNotSchedule",
+            "labelSelector": {"matchLabels": {"app": "web"}},
+        }]);
+        self.cluster.apply(&[pool, set_of(3, &web)]);
+
+        let mut pods = Vec::new();
+        for ordinal in 0..3 {
+            let addresses = self.cluster.running(&format!("web-{ordinal}")).await;
+            let own = addresses[0].parse().expect("an IP");
+            pods.push((own, [10, 88, 201, 10 + ordinal].into()));
+        }
+        pods
+    }
+
     async fn upgrade_and_roll_back(&self, release: Release) {
         let pods = self.cluster.example_ips().await;
+        // Floating IPs came with cluster version 5.
+        let floating_pods = if release.version >= 5 {
+            self.start_floating_pods().await
+        } else {
+            Vec::new()
+        };
+
         for (heading, version, cluster_version) in [
             ("Upgrade with Helm", VERSION, release.version),
             ("Roll back", release.tag, release.version),
             ("Upgrade with Helm", VERSION, release.version),
             ("End the rollback window", VERSION, NEWEST),
         ] {
-            let traffic = Traffic::start(&self.cluster, &pods, [10, 88, 200, 10].into());
+            let mut traffic = Traffic::start(&self.cluster, &pods, [10, 88, 200, 10].into());
+            for &(pod, floating_ip) in &floating_pods {
+                traffic.add_floating_ip(&self.cluster, pod, floating_ip);
+            }
+
             self.shell(documented(heading));
             self.expect_versions(version, cluster_version).await;
             println!(
-                "{heading}: {} datagrams, none lost",
+                "{heading}: {} round trips, none lost",
                 traffic.expect_no_loss()
             );
         }
+
         self.shell("kubectl scale statefulset/db --replicas=4");
         self.cluster.running("db-3").await;
         assert_eq!(self.cluster.example_ips().await, pods);
