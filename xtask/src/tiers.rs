@@ -191,8 +191,13 @@ pub const KERNEL: Tier = Tier {
     name: "kernel",
     selection: "--test kernel",
     sources: &["tests/e2e/tests/kernel", "tests/e2e/vm"],
-    prerequisites: &[Root, BridgeNetfilter, IP, NFT, PKILL, QEMU, XZ],
-    tools: &[Tool::Kubernetes, Tool::Etcd],
+    prerequisites: &[Root, BridgeNetfilter, IP, NFT, PKILL, QEMU, RUNC, XZ],
+    tools: &[
+        Tool::Kubernetes,
+        Tool::Etcd,
+        Tool::Containerd,
+        Tool::DebianPlugins,
+    ],
     build: |sh| {
         let package = sh
             .var("HOLDFAST_KERNEL_PACKAGE")

@@ -166,13 +166,18 @@ impl Cluster {
             .collect()
     }
 
-    fn start_nodes(&mut self) {
+    /// Packs the image of every sandbox, for the Nodes that start later.
+    pub fn add_pause_image(&self) {
         self.image(
             "localhost/pause:1",
             "pause.tar",
             "/bin/sleep",
             &["infinity"],
         );
+    }
+
+    fn start_nodes(&mut self) {
+        self.add_pause_image();
         // The manual's example runs `sleep` of this image.
         self.image("busybox:1.37", "busybox.tar", "/bin/sleep", &[]);
         self.image("localhost/bash:1", "bash.tar", "/bin/bash", &[]);

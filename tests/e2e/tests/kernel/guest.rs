@@ -1,9 +1,7 @@
 //! A VM with two more Nodes (`vm/hosts`), on the LAN of a lab.
 
-use std::io::{BufRead, BufReader, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
-use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use holdfast_e2e::harness::Kind;
@@ -14,6 +12,8 @@ use holdfast_e2e::lan::{Case, Fixture};
 use holdfast_test_support::binary;
 use serde_json::json;
 
+use crate::vm::Vm;
+
 pub const NODES: [u8; 2] = [6, 7];
 
 /// The suite whose agents are root only of a user namespace.
@@ -22,22 +22,15 @@ pub const USER_NAMESPACES: &str = "user_namespaces";
 pub struct Guest {
     pub lab: Lab,
     has_user_namespaces: bool,
-    qemu: Child,
-    answers: BufReader<ChildStdout>,
+    vm: Vm,
 }
 
 impl Fixture for Guest {
     fn start(directory: PathBuf) -> Guest {
         let has_user_namespaces = directory.ends_with(USER_NAMESPACES);
         let mut lab = Lab::start(directory);
-        let kernel = std::env::var_os("HOLDFAST_KERNEL").expect("`cargo xtask kernel` sets it");
-        let mut boot = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/vm/boot"));
-        let mut qemu = boot
-            .arg(kernel)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("bash");
+        let vm = Vm::boot();
+
         // Emulation is up to twenty times slower.
         lab.replicas.set_options(&["--egress-lease=6s"]);
         lab.revive();
@@ -49,11 +42,11 @@ impl Fixture for Guest {
                 &json!({"metadata": {"labels": {"guest": "yes"}}}),
             );
         }
+
         let mut guest = Guest {
             lab,
             has_user_namespaces,
-            answers: BufReader::new(qemu.stdout.take().expect("is piped")),
-            qemu,
+            vm,
         };
         let argument = if has_user_namespaces {
             USER_NAMESPACES
@@ -89,12 +82,7 @@ impl Guest {
     /// Runs a script, which must succeed, and returns what it printed.
     #[track_caller]
     pub fn shell(&mut self, script: &str) -> String {
-        write!(self.qemu.stdin.as_ref().expect("is piped"), "{script}\0").expect("the guest runs");
-        let mut fields = (&mut self.answers).split(0).map_while(Result::ok);
-        let [output, code] = [(); 2]
-            .map(|()| String::from_utf8(fields.next().expect("the guest runs")).expect("text"));
-        assert_eq!(code, "0", "{script}\n{output}");
-        output
+        self.vm.shell(script)
     }
 
     fn agent_command(&self, node: u8) -> String {

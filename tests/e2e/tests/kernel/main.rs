@@ -3,8 +3,10 @@
 //!
 //! The control plane and most Pods stay outside the VM, in a lab of the Egress tier.
 
+mod cgroup_v2;
 mod floating;
 mod guest;
+mod vm;
 
 use std::net::{IpAddr, UdpSocket};
 use std::process::ExitCode;
@@ -28,9 +30,13 @@ fn main() -> ExitCode {
         case!(vlans_and_bonds_carry_traffic_and_are_fenced),
         case!(floating::both_directions_use_the_vlan_of_its_pool),
     ];
+    let node: &[Case<cgroup_v2::Site>] =
+        &[case!(async cgroup_v2::a_node_runs_a_pod_within_its_limits)];
+
     lan::main(vec![
         Suite::new("kernel", cases),
         Suite::new(USER_NAMESPACES, &cases[1..]).alone(),
+        Suite::new("node", node).alone(),
     ])
 }
 
