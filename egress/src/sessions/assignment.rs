@@ -453,20 +453,19 @@ impl Sessions {
         for node in holders {
             let agent = &self.agents[node];
             let may_keep = agent.may_host_ips() && inputs.placements.pool_selects_node(pool, node);
-            let Some(&epoch) = agent.inherited.get(&item.address).filter(|_| may_keep) else {
+            let Some(&inherited) = agent.inherited.get(&item.address).filter(|_| may_keep) else {
                 continue;
             };
 
             let is_placed_here = matches!(&item.place, Place::On(placed) if placed == node);
-            decisions.assign(
-                node,
-                item,
-                if is_placed_here {
-                    item.assignment.epoch
-                } else {
-                    epoch
-                },
-            );
+            let epoch = if is_placed_here {
+                item.assignment.epoch
+            } else {
+                // This leader may have replaced the inherited epoch, and an epoch must not return.
+                let assigned = agent.assignment_of(item.address);
+                assigned.map_or(inherited, |assignment| assignment.epoch)
+            };
+            decisions.assign(node, item, epoch);
 
             // Of several claimants, the one that the ledger has chosen counts as the host.
             if is_placed_here || host.is_none() {

@@ -178,7 +178,7 @@ pub struct Controller {
     pub failover_blocker: Option<String>,
     /// What an order has shown to be wrong.
     pub violation: Option<String>,
-    epochs: EpochChecker,
+    pub epochs: EpochChecker,
     cluster_id: u64,
     index: u64,
     term: u64,

@@ -5,6 +5,7 @@
 //! no other Node's lease.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use holdfast_api::v1;
 use holdfast_statemachine::{Name, Revision};
@@ -19,6 +20,7 @@ struct History {
     /// The epochs in which that Node has had it since any other.
     current: BTreeSet<u64>,
     ended: BTreeSet<u64>,
+    latest: u64,
 }
 
 impl EpochChecker {
@@ -31,9 +33,15 @@ impl EpochChecker {
             history.ended.append(&mut history.current);
         }
 
+        history.latest = *epoch;
         history.current.insert(*epoch);
         let is_repeated = history.ended.contains(epoch);
         is_repeated.then(|| format!("{node} gets {address} in the epoch {epoch}, which has ended"))
+    }
+
+    /// The epoch in which the IP was last assigned.
+    pub fn read_latest(&self, ip: IpAddr) -> u64 {
+        self.0[&ip.to_string()].latest
     }
 
     /// A restored or new ledger counts on from this revision, as an earlier one may have done.

@@ -392,3 +392,25 @@ fn an_ip_returns_to_a_lost_node_only_after_that_has_released_it() {
 
     world.expect_within(6_000, "the return", |world| world.find_host(0) == Some(2));
 }
+
+#[test]
+fn an_ip_that_waits_for_the_end_of_a_restore_keeps_its_new_epoch() {
+    let read_epoch = |world: &World| world.controller.epochs.read_latest(egress_ip(0));
+    let mut world = start(3, Release::Current);
+    let old_epoch = read_epoch(&world);
+
+    let backup = world.controller.back_up();
+    world.change_leader();
+    world.controller.restore(Some(backup), &world.network);
+    world.api.has_changed = true;
+    world.expect_within(5_000, "a new epoch", |it| read_epoch(it) != old_epoch);
+    let new_epoch = read_epoch(&world);
+
+    assert!(world.pin_ip(0, NEXT));
+    for _ in 0..10 {
+        world.run_for(1);
+        assert!(world.is_passing(HOLDER));
+        assert_eq!(read_epoch(&world), new_epoch);
+    }
+    world.expect_within(20_000, "the move", |it| it.find_host(0) == Some(NEXT));
+}
