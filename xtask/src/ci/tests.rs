@@ -195,7 +195,7 @@ fn a_file_affects_the_tiers_that_use_it() {
         ("docs/operations/runbooks.md", ""),
         (
             "docs/install.md",
-            &format!("kubelet {cnis} upgrade registry"),
+            &format!("kubelet {cnis} upgrade kernel registry"),
         ),
         ("tests/cli/help.rs", ""),
         ("egress/src/routes/tests.rs", ""),
