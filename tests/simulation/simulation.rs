@@ -47,7 +47,6 @@ mod workload;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use holdfast_test_size::choose_size;
 use parking_lot::Mutex;
 use schedule::{Report, Schedule};
 
@@ -131,7 +130,6 @@ fn a_group_survives_random_trouble() {
 
 /// Two of three replicas start with clocks that are ten years ahead.
 #[test]
-#[cfg_attr(not(feature = "scenarios"), ignore = "slow: .ci/run runs it")]
 fn no_write_is_lost_when_wrong_clocks_expire_the_history() {
     let report = report(87_443_020, 3, Schedule::run);
 
@@ -145,13 +143,11 @@ fn self_repair_loses_no_write_while_disks_are_wiped_and_return() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "scenarios"), ignore = "slow: .ci/run runs it")]
 fn progress_returns_beside_a_sick_replica() {
     run_seeds(Schedule::run_with_gray_faults, 2);
 }
 
 #[test]
-#[cfg_attr(not(feature = "scenarios"), ignore = "slow: .ci/run runs it")]
 fn a_fault_that_all_replicas_share_moves_no_leadership() {
     run_seeds(Schedule::run_with_shared_fault, 8);
 }
@@ -165,7 +161,7 @@ fn a_recovered_follower_does_not_delay_a_handover() {
 /// A long run counts as `weight` schedules.
 fn run_seeds(run: fn(Schedule) -> Report, weight: u64) {
     let first = number("HOLDFAST_SEED", 1);
-    let count = number("HOLDFAST_SCHEDULES", choose_size(1, 3)).div_ceil(weight);
+    let count = number("HOLDFAST_SCHEDULES", 3).div_ceil(weight);
     let next = AtomicU64::new(first);
     let done = AtomicUsize::new(0);
     let failed = Mutex::new(Vec::new());

@@ -43,7 +43,6 @@ use std::panic::catch_unwind;
 use std::thread;
 
 use history::{Workload, run_history};
-use holdfast_test_size::choose_size;
 use parking_lot::Mutex;
 use ports::Failovers;
 
@@ -76,7 +75,7 @@ fn random_histories_keep_floating_ips_with_their_pods() {
 
 fn run_histories(title: &str, choose_workload: fn(u64) -> Workload) {
     let first = read_variable("HOLDFAST_SEED", 1);
-    let histories = read_variable("HOLDFAST_HISTORIES", choose_size(6, 48));
+    let histories = read_variable("HOLDFAST_HISTORIES", 48);
     let seeds = Mutex::new(first..first + histories);
     let take_seed = || seeds.lock().next();
     let failovers = Mutex::new(Failovers::default());
@@ -121,7 +120,6 @@ fn run_histories(title: &str, choose_workload: fn(u64) -> Workload) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
 fn a_seed_repeats_every_message() {
     for workload in [Workload::Egresses, Workload::WithLongLeases] {
         let run_seeds = || [1, 2, 3].map(|seed| run_history(seed, workload).digest);

@@ -161,7 +161,7 @@ fn is_documentation(file: &Path) -> bool {
     file.starts_with("docs") || file.extension().is_some_and(|extension| extension == "md")
 }
 
-/// The first tier runs a sample of the simulation, and no test of another tier.
+/// The first tier shares the ledger's tests with the simulation tier, and none with another.
 fn is_system_test(file: &Path) -> bool {
     let mut system_tiers = tiers::ALL
         .iter()

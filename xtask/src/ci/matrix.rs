@@ -70,13 +70,13 @@ fn name_job(step: &str) -> String {
     words.collect::<Vec<_>>().join("-")
 }
 
-/// Two tiers compile their dependencies with a profile of their own.
+/// Two steps compile their dependencies with a profile of their own.
 fn choose_cargo_cache(step: &Step) -> &'static str {
     let Inputs::Tiers(tiers) = &step.inputs else {
         return "";
     };
     match tiers[..] {
-        [tier] if tier.name == SIMULATION.name => "simulation",
+        _ if step.name == SIMULATION.name => "simulation",
         [tier] if tier.name == REGISTRY.name => "dist",
         _ => "",
     }

@@ -11,7 +11,7 @@ use super::changes::Inputs;
 use super::main_tests::{self, MAIN_TESTS};
 use super::page_tests;
 use crate::dist::Dist;
-use crate::tiers::{self, EGRESS, FLEET, KERNEL, REGISTRY, Tier, UPGRADE_FROM_OLDER};
+use crate::tiers::{self, EGRESS, FLEET, KERNEL, REGISTRY, SIMULATION, Tier, UPGRADE_FROM_OLDER};
 use crate::tools::{self, Tool};
 use crate::{build, lint, prerequisites, released_crates, releases};
 
@@ -91,6 +91,11 @@ fn list_main_steps() -> Vec<Step> {
         }),
         Step::new("cargo test --workspace", Inputs::FirstTier, run_first_tier),
         Step::new(
+            "simulation, main",
+            Inputs::Tiers(vec![&SIMULATION]),
+            run_main_simulations,
+        ),
+        Step::new(
             "packages and tools",
             Inputs::Tiers(main_tests::list_tiers()),
             install_main_tools,
@@ -154,6 +159,13 @@ fn run_first_tier(sh: &Shell) -> Result<()> {
         test().run()?;
         Ok(test().args(["--", "--ignored"]).run()?)
     })
+}
+
+/// Runs the simulations' default seeds on the first tier's build. They are too few to repay an
+/// optimised one.
+fn run_main_simulations(sh: &Shell) -> Result<()> {
+    let targets = ["--test=simulation", "--test=gateway"];
+    Ok(configure_first_tier(sh).args(targets).run()?)
 }
 
 /// Runs tests, and builds tools for later steps in the CPU time that the tests leave idle.
