@@ -220,6 +220,7 @@ fn a_mistyped_path_deletes_and_moves_nothing() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn if_all_replicas_were_restored_the_first_to_start_serves() {
     let mut group = LocalCluster::start(3, &[]);
     let directory = tempfile::tempdir().expect("a directory");

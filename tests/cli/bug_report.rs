@@ -27,6 +27,7 @@ fn read_report(path: &Path) -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_report_has_the_ledger_with_and_without_a_quorum() {
     let mut cluster = LocalCluster::start(3, &[]);
     let manifests = examples().display().to_string();

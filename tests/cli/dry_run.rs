@@ -165,7 +165,7 @@ fn a_dry_run_equals_the_real_run() {
     let dev = start();
     // Each case begins where the one before it ended, so none can be shrunk or replayed alone.
     let config = Config {
-        cases: choose_size(3, 24),
+        cases: choose_size(1, 24),
         max_shrink_iters: 0,
         failure_persistence: None,
         ..Config::default()

@@ -9,6 +9,7 @@ use holdfast_test_support::{LocalCluster, Secured, command, free_addresses, hold
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose as Usage, Issuer, KeyPair};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: .ci/run runs it"]
 async fn endpoints_of_two_clusters_are_refused_even_if_one_comes_late() {
     let mut one = LocalCluster::start(1, &[]);
     let mut other = LocalCluster::start(1, &[]);
@@ -111,6 +112,7 @@ fn issue(directory: &Path, name: &str, change: impl FnOnce(&mut CertificateParam
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn each_mistake_with_tls_is_named() {
     let secured = Secured::start(&["admin=holdfast:admins"]);
     let directory = secured.certificates.path();

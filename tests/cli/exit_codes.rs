@@ -109,6 +109,7 @@ fn has_headers(received: &[u8]) -> bool {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_write_without_an_answer_exits_with_4() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let endpoint = listener.local_addr().expect("is bound").to_string();

@@ -206,6 +206,7 @@ fn a_pod_without_a_node_is_told_why_it_has_no_ip() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn the_leader_adds_the_pods_that_wait_and_why_an_ip_does_not_work() {
     let controller = Bridged::start();
     let default = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default", "uid": "default"}});

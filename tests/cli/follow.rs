@@ -132,6 +132,7 @@ fn nothing_is_applied_until_a_mistake_is_corrected() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn dev_stops_on_sigterm_and_keeps_its_data_directory() {
     let directory = copied_examples();
     let data = tempfile::tempdir().expect("a temporary directory");

@@ -188,6 +188,7 @@ fn an_interface_keeps_its_block_and_the_default_network_gets_one() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_mistake_in_a_network_prunes_no_block() {
     let empty = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(empty.path());

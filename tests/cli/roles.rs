@@ -69,6 +69,7 @@ async fn may(channel: &Channel, path: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn each_rpc_is_allowed_for_its_role_and_higher_ones() {
     let secured = Secured::start(&[
         "stranger=somebody",
@@ -189,6 +190,7 @@ fn the_cli_reports_the_permission_that_a_certificate_lacks() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn roles_are_reloaded_and_changes_are_audited_with_their_author() {
     let mut secured = Secured::start_with(&["alice=staff"], Some("viewer: {users: [alice]}"));
     let pools = manifests(

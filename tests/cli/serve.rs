@@ -10,6 +10,7 @@ use holdfast_test_support::{
 const PATIENCE: Duration = Duration::from_mins(1);
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_stopping_replica_transfers_leadership_and_exits_with_0() {
     let mut group = LocalCluster::start(3, &["--policy", "spread"]);
     // The first leader writes the settings into the ledger, which may take a moment.

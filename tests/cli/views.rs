@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use holdfast_k8s_translate::annotations::{DELETE_IN_USE, IMPORT, POOLS, ROUTER_ID};
-use holdfast_test_size::choose_size;
 use holdfast_test_support::{LocalCluster, manifests};
 use proptest::prelude::*;
 use proptest::{collection, option, sample};
@@ -355,10 +354,11 @@ fn check_claims(cluster: &LocalCluster, claims: &[Value]) {
 proptest! {
     #![proptest_config(ProptestConfig {
         max_shrink_iters: 0,
-        ..ProptestConfig::with_cases(choose_size(1, 12))
+        ..ProptestConfig::with_cases(12)
     })]
 
     #[test]
+    #[ignore = "slow: .ci/run runs it"]
     fn all_views_agree_and_an_export_reproduces_the_ledger(objects in any_exported(), others in any_others(), claims in any_claims()) {
         let others = [others, claims].concat();
         let [cluster, copy] = [(); 2].map(|()| LocalCluster::start(1, &[]));

@@ -315,6 +315,7 @@ async fn a_cancelled_leadership_transfer_ends() {
 
 /// In an idle cluster, a voter that is down has as long a log as any other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn leadership_is_not_transferred_to_a_voter_that_is_down() {
     for which in 0..2 {
         let mut cluster = Cluster::formed(3).await;

@@ -437,6 +437,7 @@ async fn a_diverged_replica_stops_and_does_not_restart() {
 /// A snapshot that is broken on the leader's disk is not sent again and again. The leader takes
 /// another one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_broken_snapshot_is_replaced_when_it_is_refused() {
     let (mut cluster, leader, follower) = follower_that_needs_a_snapshot().await;
     let snapshots = cluster.data_dir(&leader).join("snapshots");

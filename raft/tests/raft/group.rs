@@ -51,6 +51,7 @@ async fn a_leader_describes_itself_before_its_first_poll() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn five_replicas_work_with_two_gone() {
     let mut cluster = Cluster::formed(5).await;
     for _ in 0..2 {

@@ -109,6 +109,7 @@ async fn check(dir: &Path, file: &Path, at: usize, all: usize) -> Option<usize> 
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_last_record_cut_anywhere_is_dropped() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (file, bytes, before) = four_entries(dir.path()).await;
@@ -193,6 +194,7 @@ async fn a_last_record_with_a_byte_flipped_is_dropped_or_refused() {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn damage_before_the_last_record_is_refused() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (file, bytes, before) = four_entries(dir.path()).await;

@@ -39,6 +39,7 @@ fn write_and_abort(dir: &Path) -> ! {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_crashed_store_recovers_at_an_entry_boundary_and_resumes() {
     if let Some(dir) = env::var_os(DIR) {
         write_and_abort(Path::new(&dir));

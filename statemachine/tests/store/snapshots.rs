@@ -136,6 +136,7 @@ fn a_snapshot_taken_while_the_index_is_merged_is_of_one_entry() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_change_of_any_snapshot_byte_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(open(&dir.path().join("a")));
