@@ -65,6 +65,7 @@ fn apply_reports_each_object_and_changes_nothing_when_repeated() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn prune_deletes_what_is_no_longer_in_the_files_of_the_set_and_nothing_else() {
     let dev = Dev::start(&examples());
     let others = dev.holdfast(&["egress", "list"]).expect(0).out;
@@ -175,6 +176,7 @@ fn an_export_can_be_applied_again() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_probable_mistake_gets_a_warning() {
     let dev = Dev::start(&examples());
     let annotated = |text: &str, annotations: &str| {

@@ -13,6 +13,7 @@ spec: {ipRanges: [{cidr: 198.18.0.0/29}], nodeSelector: {}}
 
 /// Objects from manifests are only in the ledger, where kubectl does not see them. `apply` says so.
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn apply_warns_that_kubectl_will_not_show_the_objects() {
     let controller = Bridged::start();
     let files = manifests(POOL);

@@ -56,6 +56,7 @@ fn explain(dev: &Dev, address: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_pool_skips_its_subnet_its_exclusions_and_the_nodes() {
     let excluded = "10.40.0.3, 10.40.0.4/30, 10.40.0.8 - 10.40.0.250";
     let files = manifests(&[pool(WHOLE, excluded), node("10.40.0.2"), set("db", 4, "")].concat());
@@ -122,6 +123,7 @@ fn a_mistake_in_the_exclusions_is_named() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_pod_that_is_replaced_together_with_its_fixed_address_frees_the_old_one() {
     // The second Pod has its fixed address on a secondary interface.
     for shown in ["10.40.0.25", "10.244.0.7"] {

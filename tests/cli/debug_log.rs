@@ -125,6 +125,7 @@ fn find_in_span(process: &mut Process, span: &Value, message: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn an_add_is_followed_through_the_agent_and_the_leader() {
     let mut fixture = Fixture::start(&["--log-level=debug"]);
     fixture.put_pool();
@@ -158,6 +159,7 @@ fn an_add_is_followed_through_the_agent_and_the_leader() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn at_the_default_level_an_add_has_its_own_fields_and_no_span() {
     let mut fixture = Fixture::start(&["--log-level=debug"]);
     fixture.put_pool();
@@ -180,6 +182,7 @@ fn at_the_default_level_an_add_has_its_own_fields_and_no_span() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_reconcile_says_what_it_proposes_or_that_it_does_nothing() {
     let mut fixture = Fixture::start(&["--log-level=debug"]);
     let span = json!({"name": "reconcile", "object": "IPPool lan"});
@@ -199,6 +202,7 @@ fn a_reconcile_says_what_it_proposes_or_that_it_does_nothing() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_placement_says_why_no_node_is_eligible() {
     let mut fixture = Fixture::start(&["--log-level=debug", "--egress-gateway=on"]);
     // From here on, a Node needs an agent to get an egress IP.

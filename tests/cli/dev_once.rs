@@ -125,6 +125,7 @@ fn json_is_what_kubernetes_will_hold_sorted_by_kind_and_name() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn yaml_output_has_the_same_objects_and_can_be_reapplied() {
     let json = dev_once(&["-o", "json"]).expect(0).json();
     let yaml = dev_once(&["-o", "yaml"]).expect(0).out;

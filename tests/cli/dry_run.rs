@@ -178,6 +178,7 @@ fn a_dry_run_equals_the_real_run() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_dry_run_names_addresses_moves_and_reasons() {
     let dev = start();
     let before = revision(&dev);

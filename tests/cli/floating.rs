@@ -88,6 +88,7 @@ fn the_examples_floating_ip_follows_its_pod() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn every_view_has_the_rows_of_the_list() {
     let cluster = LocalCluster::start(1, &[]);
     let directory = copied_examples();

@@ -3,6 +3,7 @@
 use holdfast_test_support::{Dev, examples};
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn history_finds_the_holder_of_an_address_at_a_given_time() {
     let dev = Dev::start(&examples());
     for words in [

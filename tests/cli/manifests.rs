@@ -54,6 +54,7 @@ fn apply_changes_nothing_if_one_file_of_several_is_wrong() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn an_object_past_a_limit_is_named_before_anything_is_applied() {
     let dev = Dev::start(&examples());
     let object = |kind: &str, metadata: &str| {
@@ -147,6 +148,7 @@ fn files_without_a_known_object_are_refused() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn unknown_fields_are_refused_unless_lenient() {
     let misspelt = manifests(&POOL.replace("ipRanges", "ipranges: []\n  ipRanges"));
     let what = "spec.ipranges is not a field of IPPool; did you mean spec.ipRanges?";

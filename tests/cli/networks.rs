@@ -73,6 +73,7 @@ fn applied(dev: &Dev, annotations: &Value) -> (Ran, Vec<String>) {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_claim_is_in_the_dry_run_and_outlasts_its_network() {
     let empty = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(empty.path());
@@ -126,6 +127,7 @@ fn a_claim_is_in_the_dry_run_and_outlasts_its_network() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn each_network_gets_a_block() {
     let empty = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(empty.path());

@@ -257,6 +257,7 @@ fn the_replicas_need_a_provisioner_or_volumes_or_local_storage() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_default_level_of_pod_security_is_found_before_the_namespace_exists() {
     let message =
         r#"pods "x" is forbidden: violates PodSecurity "baseline:latest": hostPath volumes"#;
@@ -295,6 +296,7 @@ fn a_default_level_of_pod_security_is_found_before_the_namespace_exists() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn each_replica_needs_a_schedulable_node() {
     let tainted = |key, effect| {
         Cluster::new().with_node("/spec/taints", json!([{"key": key, "effect": effect}]))

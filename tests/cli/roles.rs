@@ -154,6 +154,7 @@ async fn each_rpc_is_allowed_for_its_role_and_higher_ones() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn the_cli_reports_the_permission_that_a_certificate_lacks() {
     let secured = Secured::start(&["operator=holdfast:operators"]);
     secured.holdfast("operator", &["settings", "get"]).expect(0);

@@ -130,6 +130,7 @@ fn with_self_repair_a_replica_rejoins_from_an_empty_disk_and_from_that_of_a_repl
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn the_log_line_of_a_change_has_its_index_and_revision() {
     let mut group = LocalCluster::start(3, &["--log-level", "info,holdfast_raft=debug"]);
     let pool = holdfast_test_support::manifests(
@@ -211,6 +212,7 @@ fn an_invalid_configuration_names_its_key() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_restore_replaces_data_only_when_it_succeeds_and_deletes_none() {
     let mut group = LocalCluster::start(1, &[]);
     let data = group.data(0);
@@ -299,6 +301,7 @@ fn a_restore_on_kubernetes_checks_its_arguments_before_it_needs_a_cluster() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_new_cluster_has_no_rollback_window_and_shows_its_commit() {
     let group = LocalCluster::start(3, &["--rollback-window=24h"]);
     let deadline = Instant::now() + PATIENCE;

@@ -20,6 +20,7 @@ fn list_set_aside(dev: &Dev) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn an_owner_gets_its_ip_back_until_an_operator_releases_it() {
     let files = manifests(POOL);
     let dev = Dev::start(files.path());

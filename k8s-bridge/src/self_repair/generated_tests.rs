@@ -793,8 +793,9 @@ fn a_kept_volume_returns_only_to_a_claim_that_it_fits() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_repair_stops_when_its_budget_is_spent_and_the_next_has_a_new_one() {
-    for seed in 0..choose_size(2, 6) {
+    for seed in 0..6 {
         let mut cluster = Cluster::start_on(Storage::Provisioned, seed, 8);
         cluster.is_provisioner_down = seed % 2 == 1;
         cluster.is_leader_stable = false;

@@ -10,6 +10,7 @@ use crate::cluster::{Cluster, put_node, soon};
 
 /// A leader that loses its followers stops leading by itself, within the minimum election timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_leader_without_a_quorum_stops_leading() {
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
@@ -47,6 +48,7 @@ async fn a_leader_without_a_quorum_stops_leading() {
 /// A replica without leader contact runs a pre-vote first. So its term stays the same, however long
 /// it is isolated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn an_isolated_replica_does_not_raise_its_term() {
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;

@@ -63,6 +63,7 @@ async fn a_replica_that_was_down_catches_up_by_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_missing_or_corrupt_ledger_is_rebuilt() {
     let mut cluster = Cluster::formed_tuned(3, eager_snapshots).await;
     propose(cluster.node("a"), 0, 120).await;
@@ -326,6 +327,7 @@ fn add_a_row(store: &Store) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_diverged_leader_stops_itself() {
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;
@@ -395,6 +397,7 @@ async fn the_leader_compares_the_rows_regularly() {
 /// The cluster finds a replica whose ledger differs from the others'. That replica stops and does
 /// not start again, and the others go on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_diverged_replica_stops_and_does_not_restart() {
     let mut cluster = Cluster::formed(3).await;
     let (follower, node) = follower_that_differs(&mut cluster).await;

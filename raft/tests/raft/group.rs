@@ -29,6 +29,7 @@ async fn any_replica_accepts_a_proposal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_leader_describes_itself_before_its_first_poll() {
     let mut cluster = Cluster::formed(3).await;
 
@@ -220,6 +221,7 @@ async fn without_a_quorum_the_outcome_is_unknown_and_a_retry_is_safe() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn a_leader_that_stops_transfers_leadership_and_no_proposal_is_lost() {
     let mut cluster = Cluster::formed(3).await;
     let leader = cluster.leader().await;

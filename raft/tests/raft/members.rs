@@ -58,6 +58,7 @@ async fn a_token_mismatch_prevents_bootstrap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn an_empty_replica_does_not_join_until_its_member_is_replaced() {
     let mut cluster = Cluster::formed(3).await;
     cluster

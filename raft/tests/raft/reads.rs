@@ -7,6 +7,7 @@ use holdfast_raft::ReadError;
 use crate::cluster::{Cluster, put_node, soon};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: .ci/run runs it"]
 async fn every_replica_reads_what_was_acknowledged() {
     let cluster = Cluster::formed(3).await;
     let leader = cluster.node(&cluster.leader().await).clone();

@@ -345,6 +345,7 @@ fn a_store_deleted_or_without_its_pointer() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_database_locked_by_another_is_not_damage() {
     let (_root, dir, meta) = fixture();
     let other = behind_its_back(&dir);

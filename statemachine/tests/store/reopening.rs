@@ -133,6 +133,7 @@ fn a_position_alone_is_kept() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_store_in_use_is_not_opened_again_and_not_set_aside() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());

@@ -117,6 +117,7 @@ async fn a_newer_status_is_left_alone_unless_another_cluster_wrote_it() {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn failed_writes_are_repeated_and_objects_that_are_gone_are_dropped() {
     let mut fixture = quiescent().await;
     fixture

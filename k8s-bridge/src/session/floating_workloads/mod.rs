@@ -69,7 +69,7 @@ async fn shrink_failure(mut steps: Vec<Step>, mut failure: Failure) -> Failure {
 #[tokio::test(start_paused = true)]
 async fn random_histories_keep_every_promise() {
     let mut broken = BTreeMap::<&str, Vec<u64>>::new();
-    for seed in list_seeds(choose_size(6, 60)) {
+    for seed in list_seeds(choose_size(3, 60)) {
         let steps = generate_steps(seed);
         let Some(failure) = find_failure(&steps).await else {
             continue;

@@ -656,41 +656,49 @@ async fn owners_keep_their_ips_through_the_restore_of_a_snapshot() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: .ci/run runs it"]
 async fn owners_keep_their_ips_through_a_restore_of_objects() {
     check_operation(Operation::RestoreObjects).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: .ci/run runs it"]
 async fn owners_keep_their_ips_through_a_restore_of_both() {
     check_operation(Operation::RestoreBoth).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: .ci/run runs it"]
 async fn owners_keep_their_ips_through_an_import() {
     check_operation(Operation::Import).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: .ci/run runs it"]
 async fn owners_keep_their_ips_through_a_recreation() {
     check_operation(Operation::Recreate).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: .ci/run runs it"]
 async fn owners_keep_their_ips_through_a_restore_into_live_pools() {
     check_operation(Operation::RestoreIntoLivePools).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: .ci/run runs it"]
 async fn owners_keep_their_ips_when_they_vanish() {
     check_operation(Operation::Vanish).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: .ci/run runs it"]
 async fn owners_keep_their_ips_when_an_empty_ledger_takes_over() {
     check_operation(Operation::EmptyLedger).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: .ci/run runs it"]
 async fn owners_keep_their_ips_when_an_older_ledger_takes_over() {
     check_operation(Operation::OlderLedger).await;
 }

@@ -206,6 +206,7 @@ async fn an_isolated_leader_does_not_step_down() {
 /// Without `Config::enable_elect`, openraft does not start an election by itself. So `PreVote`
 /// decides.
 #[tokio::test]
+#[ignore = "slow: .ci/run runs it"]
 async fn without_its_timer_openraft_starts_an_election_only_when_triggered() {
     let with_timer = Shared::new();
     let without_timer = Shared::new();
