@@ -49,7 +49,8 @@ fn a_crashed_store_recovers_at_an_entry_boundary_and_resumes() {
     let clean = tempfile::tempdir().unwrap();
     let dir = root.path().join("state");
     let crashed = Command::new(env::current_exe().unwrap())
-        .args(["crash::a_crashed_store_recovers", "--nocapture"])
+        .args(["crash::a_crashed_store_recovers", "--include-ignored"])
+        .arg("--nocapture")
         .env(DIR, &dir)
         .output()
         .unwrap();
