@@ -18,8 +18,11 @@ pub const MODULES: [&str; 9] = [
     "verbs",
 ];
 
-/// Runs only these tests with the first tier's command.
+/// Runs only these tests with the first tier's command, including the slow ones.
 pub fn run(first_tier: Cmd<'_>) -> Result<()> {
     let filters = MODULES.map(|module| format!("{module}::"));
-    Ok(first_tier.arg("--").args(filters).run()?)
+    Ok(first_tier
+        .args(["--", "--include-ignored"])
+        .args(filters)
+        .run()?)
 }
