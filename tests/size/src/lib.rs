@@ -1,9 +1,9 @@
 //! `cargo test --workspace` tries a sample of each large randomized or exhaustive test, and
-//! `.ci/run` tries all its cases.
+//! `cargo xtask ci --full` tries all its cases.
 //!
 //! This crate must have no dependencies, so that the tests of any crate can use it.
 
-/// Returns `full` if `HOLDFAST_FULL_SIZE` is 1, as in `.ci/run`, and else `sample`.
+/// Returns `full` if `HOLDFAST_FULL_SIZE` is 1, as in the full run, and else `sample`.
 pub fn choose_size<T>(sample: T, full: T) -> T {
     let value = std::env::var_os("HOLDFAST_FULL_SIZE").unwrap_or_default();
     match value.to_str() {

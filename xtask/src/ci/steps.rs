@@ -59,9 +59,11 @@ pub enum Scope {
 pub fn list(scope: Scope) -> Vec<Step> {
     let mut steps = list_main_steps();
     if scope >= Scope::Full {
-        steps.push(Step::new("first tier, sampled", Inputs::FirstTier, |sh| {
-            Ok(configure_first_tier(sh).run()?)
-        }));
+        steps.push(Step::new(
+            "first tier, full size",
+            Inputs::FirstTier,
+            run_first_tier_at_full_size,
+        ));
         steps.push(Step::new("rustdoc", Inputs::Libraries, lint::run_rustdoc));
         steps.push(Step::new("released crates", Inputs::Libraries, |sh| {
             released_crates::check(sh, releases::LAST)
@@ -152,13 +154,20 @@ fn configure_first_tier(sh: &Shell) -> Cmd<'_> {
         .env_remove("HOLDFAST_FULL_SIZE")
 }
 
-/// Runs the first tier with all cases of each test, and then its slow tests.
+/// Runs the README's test command, and then the slow tests that it leaves out.
 fn run_first_tier(sh: &Shell) -> Result<()> {
-    let test = || configure_first_tier(sh).env("HOLDFAST_FULL_SIZE", "1");
     while_installing(sh, &[Tool::Etcd, Tool::Containerd], || {
-        test().run()?;
-        Ok(test().args(["--", "--ignored"]).run()?)
+        configure_first_tier(sh).run()?;
+        Ok(configure_first_tier(sh).args(["--", "--ignored"]).run()?)
     })
+}
+
+/// Runs all cases of the tests of which the main run tries a sample.
+fn run_first_tier_at_full_size(sh: &Shell) -> Result<()> {
+    Ok(configure_first_tier(sh)
+        .env("HOLDFAST_FULL_SIZE", "1")
+        .args(["--", "--include-ignored"])
+        .run()?)
 }
 
 /// Runs the simulations' default seeds on the first tier's build. They are too few to repay an

@@ -226,7 +226,7 @@ fn a_page_or_a_test_repeats_only_the_steps_that_read_it() {
         ),
         (
             "raft/src/fitness/tests.rs",
-            "quick lints; clippy; build; pages; cargo test --workspace; first tier, sampled",
+            "quick lints; clippy; build; pages; cargo test --workspace; first tier, full size",
         ),
     ] {
         let repeated: Vec<&str> = steps
