@@ -166,7 +166,7 @@ fn run_first_tier(sh: &Shell) -> Result<()> {
 fn run_first_tier_at_full_size(sh: &Shell) -> Result<()> {
     Ok(configure_first_tier(sh)
         .env("HOLDFAST_FULL_SIZE", "1")
-        .args(["--", "--include-ignored"])
+        .args(["--no-fail-fast", "--", "--include-ignored"])
         .run()?)
 }
 
