@@ -158,8 +158,18 @@ fn configure_first_tier(sh: &Shell) -> Cmd<'_> {
 fn run_first_tier(sh: &Shell) -> Result<()> {
     while_installing(sh, &[Tool::Etcd, Tool::Containerd], || {
         configure_first_tier(sh).run()?;
-        Ok(configure_first_tier(sh).args(["--", "--ignored"]).run()?)
+        configure_first_tier(sh).args(["--", "--ignored"]).run()?;
+        replay_saved_failures(sh)
     })
+}
+
+/// Runs the ledger's property tests at full size, because a sample leaves out the seeds that have
+/// failed before.
+fn replay_saved_failures(sh: &Shell) -> Result<()> {
+    Ok(configure_first_tier(sh)
+        .env("HOLDFAST_FULL_SIZE", "1")
+        .args(["--test=ledger", "properties::"])
+        .run()?)
 }
 
 /// Runs all cases of the tests of which the main run tries a sample.
