@@ -42,6 +42,11 @@ mod paths_of_35af071 {
     include!("releases/35af071/paths.rs");
 }
 
+#[allow(unused_imports, deprecated, reason = "that they resolve is the test")]
+mod paths_of_8456d74 {
+    include!("releases/8456d74/paths.rs");
+}
+
 use std::path::{Path, PathBuf};
 
 const FIRST_FORMAT: &str = "19a7e00";

@@ -8,11 +8,11 @@ use xshell::{Shell, cmd};
 use crate::build;
 
 /// The commit of the last release.
-pub const LAST: &str = "35af071";
+pub const LAST: &str = "8456d74";
 /// The commit of the release before it.
-pub const PREVIOUS: &str = "dfcd73b";
+pub const PREVIOUS: &str = "35af071";
 /// The commits of the releases before these two, separated by spaces.
-pub const OLDER: &str = "9183eb3 727ea03 9f02e8c";
+pub const OLDER: &str = "dfcd73b 9183eb3 727ea03 9f02e8c";
 
 /// Lists the commits of all releases, the last one first.
 pub fn list_commits() -> Vec<&'static str> {

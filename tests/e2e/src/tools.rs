@@ -77,16 +77,22 @@ impl Release {
         version: 4,
         tag: "0.4.0",
     };
-    pub const LAST: Release = Release {
+    pub const FIFTH: Release = Release {
         commit: "35af071",
         version: 5,
         tag: "0.5.0",
     };
-    pub const ALL: [Release; 5] = [
+    pub const LAST: Release = Release {
+        commit: "8456d74",
+        version: 6,
+        tag: "0.6.0",
+    };
+    pub const ALL: [Release; 6] = [
         Release::FIRST,
         Release::SECOND,
         Release::THIRD,
         Release::FOURTH,
+        Release::FIFTH,
         Release::LAST,
     ];
 

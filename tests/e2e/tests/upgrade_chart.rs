@@ -43,6 +43,11 @@ fn main() -> ExitCode {
         Suite::new::<Site>(
             "chart-fourth",
             &[case!(async the_fourth_release_on_local_storage)],
+        )
+        .ignored(),
+        Suite::new::<Site>(
+            "chart-fifth",
+            &[case!(async the_fifth_release_on_local_storage)],
         ),
         Suite::new::<Site>(
             "chart-last",
@@ -99,6 +104,14 @@ async fn the_fourth_release_on_local_storage(site: &Site) {
         &format!("--set storage.local.enabled=true {NETWORK}"),
     );
     site.upgrade_and_roll_back(Release::FOURTH).await;
+}
+
+async fn the_fifth_release_on_local_storage(site: &Site) {
+    site.install(
+        Release::FIFTH,
+        &format!("--set storage.local.enabled=true {NETWORK}"),
+    );
+    site.upgrade_and_roll_back(Release::FIFTH).await;
 }
 
 async fn the_last_release_on_local_storage(site: &Site) {

@@ -73,7 +73,7 @@ pub fn an_old_agent_is_reported_and_its_upgrade_brings_the_ip(lab: &mut Lab) {
 }
 
 pub fn the_long_lease_comes_and_goes_without_a_lost_packet(lab: &mut Lab) {
-    found_with(lab, Release::LAST);
+    found_with(lab, Release::FIFTH);
     create_set(lab);
     start_ordinal(lab, POD);
     expect_working(lab, POD);
@@ -86,7 +86,7 @@ pub fn the_long_lease_comes_and_goes_without_a_lost_packet(lab: &mut Lab) {
     }
     lab.replicas.holdfast("settings set --rules-hold 6");
     expect_long_lease(NODE);
-    replace_agent(lab, NODE, &Release::LAST.binary());
+    replace_agent(lab, NODE, &Release::FIFTH.binary());
     flows.expect_no_loss();
     drop(flows);
 
@@ -97,8 +97,8 @@ pub fn the_long_lease_comes_and_goes_without_a_lost_packet(lab: &mut Lab) {
     lab.agent(NODE).binary = binary();
 }
 
-pub fn this_cli_shows_the_floating_ips_of_the_last_release(lab: &mut Lab) {
-    found_with(lab, Release::LAST);
+pub fn this_cli_shows_the_floating_ips_of_the_fifth_release(lab: &mut Lab) {
+    found_with(lab, Release::FIFTH);
     create_set(lab);
     start_ordinal(lab, POD);
     expect_working(lab, POD);

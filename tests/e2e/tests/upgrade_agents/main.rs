@@ -31,32 +31,38 @@ const FREE_LEASE: [&str; 4] = [
 fn main() -> ExitCode {
     let gateway: &[Case<Lab>] = &[
         case!(the_last_release_works_in_every_mix),
-        case!(the_fourth_release_works_in_every_mix),
+        case!(the_fifth_release_works_in_every_mix),
     ];
     let oldest: &[Case<Lab>] = &[
+        case!(the_fourth_release_works_in_every_mix),
         case!(the_third_release_works_in_every_mix),
         case!(the_second_release_works_in_every_mix),
         case!(the_first_release_works_in_every_mix),
     ];
     let last: &[Case<Runtime>] = &[case!(async pods_of_the_last_release_keep_their_addresses)];
+    let fifth: &[Case<Runtime>] = &[case!(async pods_of_the_fifth_release_keep_their_addresses)];
     let fourth: &[Case<Runtime>] = &[case!(async pods_of_the_fourth_release_keep_their_addresses)];
     let third: &[Case<Runtime>] = &[case!(async pods_of_the_third_release_keep_their_addresses)];
     let second: &[Case<Runtime>] = &[case!(async pods_of_the_second_release_keep_their_addresses)];
     let first: &[Case<Runtime>] = &[case!(async pods_of_the_first_release_keep_their_addresses)];
-    let one_to_one: &[Case<Lab>] = &[
+    let fourth_nat: &[Case<Lab>] = &[
         case!(floating::the_rollback_window_changes_no_traffic_and_an_event_says_how_to_end_it),
         case!(floating::an_old_agent_is_reported_and_its_upgrade_brings_the_ip),
-        case!(floating::this_cli_shows_the_floating_ips_of_the_last_release),
+    ];
+    let fifth_nat: &[Case<Lab>] = &[
+        case!(floating::this_cli_shows_the_floating_ips_of_the_fifth_release),
         case!(floating::the_long_lease_comes_and_goes_without_a_lost_packet),
     ];
 
     lan::main(vec![
         Suite::new("gateway", gateway),
         Suite::new("last-ipam", last),
-        Suite::new("fourth-ipam", fourth),
-        Suite::new("fourth-nat", one_to_one).alone(),
+        Suite::new("fifth-ipam", fifth),
+        Suite::new("fifth-nat", fifth_nat).alone(),
         // `cargo xtask ci --full --release` runs those of the releases before the last two.
         Suite::new("oldest", oldest).ignored(),
+        Suite::new("fourth-ipam", fourth).ignored(),
+        Suite::new("fourth-nat", fourth_nat).alone().ignored(),
         Suite::new("third-ipam", third).ignored(),
         Suite::new("second-ipam", second).ignored(),
         Suite::new("first-ipam", first).ignored(),
@@ -91,6 +97,10 @@ fn mixes(release: Release) -> impl Iterator<Item = (PathBuf, PathBuf)> {
 
 async fn pods_of_the_last_release_keep_their_addresses(runtime: &mut Runtime) {
     start_pods_in_every_mix(runtime, Release::LAST).await;
+}
+
+async fn pods_of_the_fifth_release_keep_their_addresses(runtime: &mut Runtime) {
+    start_pods_in_every_mix(runtime, Release::FIFTH).await;
 }
 
 async fn pods_of_the_fourth_release_keep_their_addresses(runtime: &mut Runtime) {
@@ -153,6 +163,11 @@ async fn start_pods_in_every_mix(runtime: &mut Runtime, release: Release) {
 fn the_last_release_works_in_every_mix(lab: &mut Lab) {
     keep_and_fail_over_in_every_mix(lab, Release::LAST);
     agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab, Release::LAST);
+}
+
+fn the_fifth_release_works_in_every_mix(lab: &mut Lab) {
+    keep_and_fail_over_in_every_mix(lab, Release::FIFTH);
+    agents_of_both_builds_are_witnesses_and_outlast_a_restore(lab, Release::FIFTH);
 }
 
 fn the_fourth_release_works_in_every_mix(lab: &mut Lab) {
