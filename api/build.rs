@@ -22,8 +22,10 @@ const EXTENSIBLE: &[&str] = &[
     "v1.ListFloatingIpsResponse",
     "v1.OrderExtension",
     "v1.PeerRanges",
+    "v1.PodRanges",
     "v1.PutFloatingPod",
     "v1.ReportExtension",
+    "v1.ScopedFaults",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

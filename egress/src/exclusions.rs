@@ -1,5 +1,5 @@
 //! Computes the pools from which each Node is excluded: those that it cannot serve, or all while it
-//! is cordoned.
+//! is cordoned. A Node on which one of a pool's IPs has failed counts as cordoned for that pool.
 //!
 //! An exclusion never leaves a pool without Nodes. An egress IP is no worse off on a faulty Node
 //! than on none, and its status reports the fault. The exception is an agent that lacks a feature
@@ -12,6 +12,7 @@ use std::time::Instant;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::PutExclusions;
 
+use crate::failed_ips::FailedIps;
 use crate::features::RequiredFeatures;
 use crate::health::Health;
 use crate::lease::Agent;
@@ -24,6 +25,7 @@ pub fn compute_changes(
     health: &Health,
     needs: &RequiredFeatures,
     unready_networks: &BTreeSet<Name>,
+    failed_ips: &FailedIps,
     now: Instant,
 ) -> Vec<(Name, BTreeSet<Name>)> {
     let mut wanted: BTreeMap<_, _> = placements
@@ -44,6 +46,7 @@ pub fn compute_changes(
         let unwanted = Unwanted {
             unsupported: &unsupported,
             unready_networks,
+            failed_ips,
         };
         for node in
             select_excluded_nodes(pool, placements, agents, health, &unwanted, &mut loads, now)
@@ -63,6 +66,7 @@ pub fn compute_changes(
 struct Unwanted<'a> {
     unsupported: &'a BTreeSet<&'a Name>,
     unready_networks: &'a BTreeSet<Name>,
+    failed_ips: &'a FailedIps,
 }
 
 fn select_excluded_nodes<'a>(
@@ -96,6 +100,8 @@ fn select_excluded_nodes<'a>(
         };
         let is_gateway_unreachable = health.is_gateway_unreachable(node, &pool.name);
         let is_faulty = match health.latest_report(node) {
+            // The fault would follow the IP, so it waits for the backoff.
+            Some(_) if unwanted.failed_ips.is_failing(&pool.name, node) => false,
             // A new leader has not seen a lost gateway for long enough.
             Some(_) if is_gateway_unreachable && was_excluded() => true,
             Some(_) => health.should_exclude(node, &pool.name, now),
@@ -108,8 +114,13 @@ fn select_excluded_nodes<'a>(
                 host == node && !item.is_floating() && item.pool.as_ref() == Some(&pool.name)
             })
         };
-        let takes_no_ips =
-            host.is_cordoned || (unwanted.unready_networks.contains(node) && !hosts_pool());
+        let is_avoided = unwanted
+            .failed_ips
+            .find_reason_to_avoid(&pool.name, node)
+            .is_some();
+        let takes_no_ips = host.is_cordoned
+            || is_avoided
+            || (unwanted.unready_networks.contains(node) && !hosts_pool());
 
         match (is_faulty, takes_no_ips) {
             (true, _) => faulty.push(node),

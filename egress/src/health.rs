@@ -1,6 +1,6 @@
 //! Node and tunnel health, as reported by the agents. No clock and no I/O.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -49,6 +49,8 @@ impl Report {
 #[derive(Default)]
 pub struct Health {
     reports: HashMap<Name, Report>,
+    /// Only of the Nodes that have any. An agent of 0.6.0 withdraws instead.
+    scoped_faults: BTreeMap<Name, v1::ScopedFaults>,
     /// For each pool, the Nodes that have it on a local subnet.
     on_lan: HashMap<String, Lan>,
     damping: Damping,
@@ -125,7 +127,31 @@ impl Health {
         has_changed
     }
 
+    /// Returns whether they differ from the last ones.
+    pub fn set_scoped_faults(&mut self, node: &Name, faults: v1::ScopedFaults) -> bool {
+        if faults == v1::ScopedFaults::default() {
+            return self.scoped_faults.remove(node).is_some();
+        }
+
+        let has_changed = self.scoped_faults.get(node) != Some(&faults);
+        self.scoped_faults.insert(node.clone(), faults);
+        has_changed
+    }
+
+    /// The error of a Node that cannot program an IP.
+    pub fn find_ip_fault(&self, node: &str, address: IpAddr) -> Option<&String> {
+        self.scoped_faults.get(node)?.ips.get(&address.to_string())
+    }
+
+    /// The Nodes that cannot program some IP.
+    pub fn list_nodes_with_ip_faults(&self) -> impl Iterator<Item = &Name> {
+        let all = self.scoped_faults.iter();
+        all.filter(|(_, faults)| !faults.ips.is_empty())
+            .map(|(node, _)| node)
+    }
+
     pub fn retain(&mut self, is_kept: impl Fn(&Name) -> bool) {
+        self.scoped_faults.retain(|node, _| is_kept(node));
         for (node, _) in self.reports.extract_if(|node, _| !is_kept(node)) {
             self.on_lan
                 .values_mut()
@@ -231,23 +257,36 @@ impl Health {
             .collect()
     }
 
-    /// The reason why a Node cannot serve a pool.
+    /// The reason why a Node cannot host a pool's egress IPs.
     pub fn find_pool_fault(&self, node: &str, pool: &str, now: Instant) -> Option<String> {
-        let on_lan = self
-            .conflicting_lan(node, pool)
-            .filter(|lan| lan.is_confirmed);
-        let unserved = self
-            .latest_report(node)?
-            .unserved_pools
-            .get(pool)
-            .cloned()
-            .or_else(|| on_lan.map(describe_lan_conflict));
+        let unserved = self.latest_report(node)?.unserved_pools.get(pool).cloned();
         unserved
-            .or_else(|| self.find_gateway_fault(node, pool, now).cloned())
+            .or_else(|| self.find_network_fault(node, pool, now))
             .or_else(|| {
                 self.is_isolated(node, now)
                     .then(|| self.describe_tunnel_fault(node, &self.unreachable_peers(node, now)))
             })
+    }
+
+    /// The same for its floating IPs, which use no tunnel.
+    pub fn find_floating_pool_fault(&self, node: &str, pool: &str, now: Instant) -> Option<String> {
+        let lacks_only_tunnel = self
+            .scoped_faults
+            .get(node)
+            .is_some_and(|faults| faults.pools_without_tunnel.iter().any(|name| name == pool));
+
+        match self.latest_report(node)?.unserved_pools.get(pool) {
+            Some(why) if !lacks_only_tunnel => Some(why.clone()),
+            _ => self.find_network_fault(node, pool, now),
+        }
+    }
+
+    /// A fault of a pool that shows only in a comparison with other Nodes.
+    fn find_network_fault(&self, node: &str, pool: &str, now: Instant) -> Option<String> {
+        match self.conflicting_lan(node, pool) {
+            Some(lan) if lan.is_confirmed => Some(describe_lan_conflict(lan)),
+            _ => self.find_gateway_fault(node, pool, now).cloned(),
+        }
     }
 
     /// Whether a Node lacks the way out that another has for a pool, for however long.
@@ -326,6 +365,19 @@ impl Health {
 
     fn describe_tunnel_fault(&self, node: &str, peers: &[&str]) -> String {
         let named = peers.iter().take(3).copied().collect::<Vec<_>>().join(", ");
+
+        // A firewall is only the guess for two ends that both have a tunnel.
+        for end in [node].iter().chain(peers) {
+            if let Some(faults) = self.scoped_faults.get(*end)
+                && !faults.tunnel.is_empty()
+            {
+                return format!(
+                    "the tunnel does not reach {named}: on Node {end}, {}",
+                    faults.tunnel
+                );
+            }
+        }
+
         let port = self
             .latest_report(node)
             .map(|it| it.tunnel_port)
@@ -477,6 +529,35 @@ fn a_node_is_warned_of_its_own_faults_and_of_the_pools_that_select_it() {
         ["cannot host egress IPs of pool six: no IPv6"]
     );
     assert_eq!(health.warnings("node", |_| false, now), ["no IPv6"]);
+}
+
+#[test]
+fn a_floating_ip_needs_all_that_its_pool_does_but_the_tunnel() {
+    let mut health = Health::default();
+    let now = Instant::now();
+    let unserved_pools = [
+        ("dark".into(), "no carrier".into()),
+        ("lit".into(), "no tunnel".into()),
+    ];
+    let report = v1::NodeHealth {
+        unserved_pools: unserved_pools.into(),
+        ..Default::default()
+    };
+    health.handle_report(&"node".into(), report, Duration::ZERO, now);
+    let list_faults = |health: &Health| {
+        ["dark", "lit"].map(|pool| health.find_floating_pool_fault("node", pool, now).is_some())
+    };
+    assert_eq!(
+        list_faults(&health),
+        [true, true],
+        "an older agent does not say"
+    );
+
+    let mut faults = v1::ScopedFaults::default();
+    faults.pools_without_tunnel.push("lit".into());
+    health.set_scoped_faults(&"node".into(), faults);
+    assert_eq!(list_faults(&health), [true, false]);
+    assert!(health.find_pool_fault("node", "lit", now).is_some());
 }
 
 #[test]

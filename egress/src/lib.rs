@@ -19,7 +19,7 @@
 //! | `sessions` | failure detection and assignment |
 //! | `features` | the pools that agents of an earlier release cannot serve |
 //! | `floating_map` | the Pod of each floating IP, and what each agent lacks of that |
-//! | `health`, `damping`, `exclusions` | Node faults that agents report, and the resulting pool exclusions |
+//! | `health`, `damping`, `failed_ips`, `exclusions` | Node faults that agents report, and the resulting pool exclusions |
 //! | `topology` | topology distribution to Nodes |
 //! | `ports`, `balancer` | the source ports and the egress IP of each Pod |
 //! | `routed_pod`, `routes` | the route of each Pod, and its distribution to Nodes |
@@ -43,6 +43,7 @@ mod coordinator;
 mod damping;
 mod exclusions;
 mod explain;
+mod failed_ips;
 mod features;
 mod floating_map;
 mod gateway;

@@ -312,6 +312,9 @@ impl Term {
                 lag: self.measure_lag(now),
             };
 
+            if let Some(ranges) = gateway.view.pod_ranges() {
+                coordinator.set_pod_ranges(ranges);
+            }
             let cni = gateway.view.cni_verdict();
             let is_cni_known = cni.is_some();
             if let Some(verdict) = cni {

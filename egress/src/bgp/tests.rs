@@ -11,6 +11,7 @@ use prometheus_client::registry::Registry;
 
 use super::*;
 use crate::exclusions;
+use crate::failed_ips::FailedIps;
 use crate::features::{Feature, RequiredFeatures};
 use crate::health::Health;
 use crate::lease::{Agent, Identity};
@@ -175,6 +176,7 @@ fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
         &Health::default(),
         &needs(&bgp),
         &BTreeSet::new(),
+        &FailedIps::default(),
         now,
     );
     assert_eq!(
@@ -202,6 +204,7 @@ fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
             &Health::default(),
             &needs(&bgp),
             &BTreeSet::new(),
+            &FailedIps::default(),
             now
         )
         .is_empty()
@@ -213,6 +216,7 @@ fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
         &Health::default(),
         &needs(&bgp),
         &BTreeSet::new(),
+        &FailedIps::default(),
         now,
     );
     assert_eq!(rows, [(Name::from("old"), BTreeSet::new())]);

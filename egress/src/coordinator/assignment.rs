@@ -336,10 +336,13 @@ impl Coordinator {
         faulty: &HashMap<Option<&str>, BTreeSet<&Name>>,
         now: Instant,
     ) -> Option<String> {
-        let cut_off = |other: &&Name| {
-            let why = self
-                .health
-                .find_path_fault(other, item.address, node, now)?;
+        let cut_off = |other: &Name| {
+            let why = match self.health.find_ip_fault(other, item.address) {
+                Some(why) => why.clone(),
+                None => self
+                    .health
+                    .find_path_fault(other, item.address, node, now)?,
+            };
             self.routes
                 .ips_used_on(other)
                 .any(|ip| ip == item.address)
@@ -348,11 +351,20 @@ impl Coordinator {
         let mut others = [None, Some(&**node)]
             .into_iter()
             .filter_map(|peer| faulty.get(&peer))
-            .flatten();
-        item.pool
-            .as_ref()
-            .and_then(|pool| self.health.find_pool_fault(node, pool, now))
+            .flatten()
+            .copied()
+            .chain(self.health.list_nodes_with_ip_faults());
+
+        let of_pool = item.pool.as_ref().and_then(|pool| {
+            if item.is_floating() {
+                self.health.find_floating_pool_fault(node, pool, now)
+            } else {
+                self.health.find_pool_fault(node, pool, now)
+            }
+        });
+        of_pool
             .or_else(|| self.find_bypass(item))
+            .or_else(|| self.health.find_ip_fault(node, item.address).cloned())
             .or_else(|| self.find_mapping_fault(item.address, node))
             .or_else(|| self.routes.explain_old_agent_drop(&item.egress, None))
             .or_else(|| others.find_map(cut_off))

@@ -38,6 +38,7 @@ use self::admission::Admission;
 pub(crate) use self::shutdown::EVIDENCE_TIMEOUT;
 use self::stream_state::Stream;
 use crate::bgp::Bgp;
+use crate::failed_ips::FailedIps;
 use crate::floating_map::{FloatingMap, Target};
 use crate::health::Health;
 use crate::lease::Agent;
@@ -103,12 +104,15 @@ pub struct Coordinator {
     streams: BTreeMap<Name, Stream>,
     sessions: Sessions,
     health: Health,
+    failed_ips: FailedIps,
     bgp: Bgp,
     topology: Topology,
     floating: FloatingMap,
     /// The Pods of the floating IPs, from the read of the ledger until the turn applies them.
     read_targets: BTreeMap<IpAddr, Target>,
     peer_ranges: Vec<IpNet>,
+    /// As in `PodRanges`. `None` until the bridge has listed them.
+    pod_ranges: Option<Vec<IpNet>>,
     routes: Routes,
     shared_ports: BTreeMap<IpAddr, SharedPorts>,
     states: AddressStates,
@@ -191,10 +195,12 @@ impl Coordinator {
             streams: BTreeMap::new(),
             sessions,
             health: Health::default(),
+            failed_ips: FailedIps::default(),
             topology: Topology::default(),
             floating,
             read_targets: BTreeMap::new(),
             peer_ranges: list_peer_ranges(ledger),
+            pod_ranges: None,
             routes,
             shared_ports: BTreeMap::new(),
             states: AddressStates::default(),
@@ -317,6 +323,11 @@ impl Coordinator {
         self.cni_bypass = bypass;
     }
 
+    pub(crate) fn set_pod_ranges(&mut self, ranges: Vec<IpNet>) {
+        self.is_round_due |= self.pod_ranges.as_ref() != Some(&ranges);
+        self.pod_ranges = Some(ranges);
+    }
+
     pub fn needs_ledger(&self) -> bool {
         self.ledger_copy == LedgerCopy::Stale
     }
@@ -423,7 +434,8 @@ impl Coordinator {
         }
         self.health
             .retain(|node| self.sessions.agents.get(node).is_some_and(Agent::is_leased));
-        self.has_changed |= self.has_deferred_change || self.health.has_faults();
+        self.has_changed |=
+            self.has_deferred_change || self.health.has_faults() || self.failed_ips.has_timers();
         self.has_changed |= self.bgp.prune_lost_nodes(&self.placements, |node| {
             self.health.latest_report(node).is_some()
         });

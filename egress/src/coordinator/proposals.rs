@@ -1,16 +1,18 @@
 //! Proposes the sessions, witnesses and exclusions that the ledger should have.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use holdfast_bridge::gateway::Notice;
-use holdfast_statemachine::Action;
 use holdfast_statemachine::session::{Liveness, PutExclusions, PutSessions};
 use holdfast_statemachine::witness::WitnessSet;
+use holdfast_statemachine::{Action, Name};
 use rand::RngExt;
 use tracing::{debug, info};
 
 use super::{Coordinator, LedgerCopy};
 use crate::exclusions;
+use crate::failed_ips::Failures;
 use crate::messages::{Output, Proposal, Rows, Turn};
 use crate::options::to_millis;
 use crate::placements::{Item, Place};
@@ -110,56 +112,87 @@ impl Coordinator {
         if !is_informed || self.pending_proposals.contains(&Rows::Exclusions) {
             return;
         }
+
+        self.failed_ips.update(self.list_ip_failures(now), now);
         let nodes = exclusions::compute_changes(
             &self.placements,
             &self.sessions.agents,
             &self.health,
             &self.needed_features(),
             &self.unready_networks,
+            &self.failed_ips,
             now,
         );
         for (node, pools) in &nodes {
-            let before = self.placements.exclusions.get(node);
-            let mut added = pools
-                .iter()
-                .filter(|pool| before.is_none_or(|excluded| !excluded.contains(*pool)))
-                .peekable();
-            if added.peek().is_none() {
-                continue;
-            }
-            for pool in added.clone() {
-                if self.placements.list_placed().any(|(item, host)| {
-                    host == node && !item.is_floating() && item.pool.as_ref() == Some(pool)
-                }) {
-                    self.health.record_move(node, pool, now);
-                }
-            }
-
-            let why = match added.find_map(|pool| self.health.find_pool_fault(node, pool, now)) {
-                Some(why) => format!("the Node cannot serve the pool: {why}"),
-                None if self
-                    .placements
-                    .nodes
-                    .get(node)
-                    .is_some_and(|host| host.is_cordoned) =>
-                {
-                    "the Node is cordoned".to_owned()
-                }
-                None if self.unready_networks.contains(node) => {
-                    "the Node's network is not ready".to_owned()
-                }
-                None => "the Node's agent is too old for the pool".to_owned(),
-            };
-            info!(%node, ?pools, why, "excluding a Node from pools");
-            self.outputs
-                .push(Output::Notice(Notice::Exclusion(node.clone(), why)));
+            self.record_exclusion(node, pools, now);
         }
+
         if !nodes.is_empty() {
             self.propose_action(
                 Rows::Exclusions,
                 Action::PutExclusions(PutExclusions { nodes }),
             );
         }
+    }
+
+    /// The faults that an egress IP has brought to its Node: the Node cannot program it, or has
+    /// taken it for its own address and so lost its tunnel.
+    fn list_ip_failures(&self, now: Instant) -> Failures {
+        let mut failures = Failures::new();
+        for (item, node) in self.placements.list_placed() {
+            let listed = self.cluster.as_ref().and_then(|all| all.nodes.get(node));
+            let is_taken = listed.is_some_and(|listed| listed.addresses.contains(&item.address));
+            let error = self.health.find_ip_fault(node, item.address);
+            let Some(pool) = &item.pool else { continue };
+            if item.is_floating() || !(is_taken || error.is_some()) {
+                continue;
+            }
+
+            // Any other fault of the pool stays on the Node, and moves the IP without a wait.
+            let why = match self.health.find_pool_fault(node, pool, now) {
+                Some(why) => is_taken.then_some(why),
+                None => error.map(|why| format!("cannot program {}: {why}", item.address)),
+            };
+            failures.extend(why.map(|why| ((pool.clone(), node.clone()), why)));
+        }
+        failures
+    }
+
+    /// Reports why a Node loses pools. `pools` has all from which it will be excluded.
+    fn record_exclusion(&mut self, node: &Name, pools: &BTreeSet<Name>, now: Instant) {
+        let before = self.placements.exclusions.get(node);
+        let added: Vec<&Name> = pools
+            .iter()
+            .filter(|pool| before.is_none_or(|excluded| !excluded.contains(*pool)))
+            .collect();
+        if added.is_empty() {
+            return;
+        }
+
+        for pool in &added {
+            if self.placements.list_placed().any(|(item, host)| {
+                host == node && !item.is_floating() && item.pool.as_ref() == Some(pool)
+            }) {
+                self.health.record_move(node, pool, now);
+            }
+        }
+
+        let fault = added.iter().find_map(|pool| {
+            let of_pool = self.health.find_pool_fault(node, pool, now);
+            of_pool.or_else(|| self.failed_ips.find_reason_to_avoid(pool, node).cloned())
+        });
+        let host = self.placements.nodes.get(node);
+        let why = match fault {
+            Some(why) => format!("the Node cannot serve the pool: {why}"),
+            None if host.is_some_and(|host| host.is_cordoned) => "the Node is cordoned".to_owned(),
+            None if self.unready_networks.contains(node) => {
+                "the Node's network is not ready".to_owned()
+            }
+            None => "the Node's agent is too old for the pool".to_owned(),
+        };
+        info!(%node, ?pools, why, "excluding a Node from pools");
+        self.outputs
+            .push(Output::Notice(Notice::Exclusion(node.clone(), why)));
     }
 
     fn propose_action(&mut self, rows: Rows, action: Action) {

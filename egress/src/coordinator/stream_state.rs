@@ -17,6 +17,7 @@ pub(super) struct Stream {
     /// The last values sent on this stream.
     pub(super) awaits_pods: Option<bool>,
     pub(super) peer_ranges: Option<Vec<IpNet>>,
+    pub(super) pod_ranges: Option<Vec<IpNet>>,
     pub(super) is_delegated: bool,
 }
 

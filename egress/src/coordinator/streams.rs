@@ -184,6 +184,10 @@ impl Coordinator {
         self.traffic.handle_report(node, &mut report);
         if report.health.is_some() {
             self.record_mappings(node, extension.mappings.take());
+            let faults = extension.faults.take().unwrap_or_default();
+            if self.health.set_scoped_faults(node, faults) {
+                self.request_reassignment(node);
+            }
         }
         let has_new_health = self.record_health(node, &mut report, now);
 
@@ -360,12 +364,19 @@ impl Coordinator {
             extension.long_lease_ips = permitted.map(|address| address.to_string()).collect();
         }
 
-        if let Some(stream) = self.streams.get_mut(node)
-            && stream.peer_ranges.as_ref() != Some(&self.peer_ranges)
-        {
+        let Some(stream) = self.streams.get_mut(node) else {
+            return extension;
+        };
+        if stream.peer_ranges.as_ref() != Some(&self.peer_ranges) {
             let sent = stream.peer_ranges.insert(self.peer_ranges.clone());
             extension.peer_ranges.get_or_insert_default().cidrs =
                 sent.iter().map(IpNet::to_string).collect();
+        }
+        if stream.pod_ranges != self.pod_ranges {
+            stream.pod_ranges.clone_from(&self.pod_ranges);
+            let ranges = self.pod_ranges.iter().flatten();
+            extension.pod_ranges.get_or_insert_default().cidrs =
+                ranges.map(IpNet::to_string).collect();
         }
         extension
     }
@@ -388,7 +399,7 @@ impl Coordinator {
         let has_stale_ranges = stream
             .peer_ranges
             .as_ref()
-            .is_some_and(|sent| *sent != self.peer_ranges);
+            .is_some_and(|sent| *sent != self.peer_ranges || stream.pod_ranges != self.pod_ranges);
 
         let has_more = stale_map.is_some()
             || has_stale_ranges

@@ -26,7 +26,7 @@ use super::cni_bypass::{check_cni, poll_cni_settings};
 use super::count_rate_limit::CountRateLimit;
 use super::egress_status::GatewayStatus;
 use super::pod_queries::{ExplainRequest, PodReader};
-use super::pod_ranges::{poll_pod_ranges, select_ranges_in_use};
+use super::pod_ranges::{CniRange, ExemptRanges, list_ranges_of_new_pods, poll_pod_ranges};
 use super::service_cidrs::poll_service_cidrs;
 use super::view::{GatewayView, Source, Update};
 use crate::ledger::term_ledger::TermLedger;
@@ -45,6 +45,7 @@ pub struct Tracker {
     findings: Arc<GatewayStatus>,
     selection: Selection,
     cluster: ClusterParts,
+    exempt_ranges: ExemptRanges,
     /// The rule of each Egress as the API server has it, accepted by the ledger or not, and whether
     /// all of its annotations are valid.
     live_rules: HashMap<Name, (Rule, bool)>,
@@ -70,6 +71,7 @@ impl Tracker {
             findings,
             selection: Selection::default(),
             cluster: ClusterParts::default(),
+            exempt_ranges: ExemptRanges::default(),
             live_rules: HashMap::new(),
             selectorless: BTreeSet::new(),
             host_pods: HashMap::new(),
@@ -159,11 +161,7 @@ impl Tracker {
                 && !is_importing
                 && let Some(ranges) = &pod_ranges
             {
-                self.cluster.put_cni_ranges(select_ranges_in_use(
-                    ranges,
-                    &self.selection,
-                    &self.cluster,
-                ));
+                self.review_pod_ranges(ranges);
                 if !std::mem::replace(&mut has_sent, true) {
                     self.find_orphans(began);
                 }
@@ -172,6 +170,18 @@ impl Tracker {
                 self.send_update();
             }
         }
+    }
+
+    /// Each poll of the ranges leads here, which also ends their lingering.
+    fn review_pod_ranges(&mut self, ranges: &[CniRange]) {
+        let find_pod = |first| self.selection.find_pod_ip_from(first);
+        let exempt = self
+            .exempt_ranges
+            .update(ranges, find_pod, &self.cluster, Instant::now());
+        self.cluster.put_cni_ranges(exempt);
+
+        let of_new_pods = list_ranges_of_new_pods(ranges, &self.cluster);
+        self.view.put_pod_ranges(self.source, of_new_pods);
     }
 
     /// Returns false if the verdict must wait for the list of Pods.

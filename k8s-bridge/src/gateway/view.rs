@@ -9,6 +9,7 @@ use std::time::Duration;
 use holdfast_k8s_selection::{PodAddress, PodSelection};
 use holdfast_k8s_status::{Realisation, Realisations};
 use holdfast_statemachine::Name;
+use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
@@ -79,6 +80,7 @@ struct Subscription {
     unready_networks: BTreeSet<Name>,
     has_unready_networks: bool,
     cni_verdict: Option<Result<(), String>>,
+    pod_ranges: Option<Vec<IpNet>>,
     exclusion_reasons: BTreeMap<Name, String>,
     warnings: Option<mpsc::Sender<(Name, String)>>,
 }
@@ -265,6 +267,21 @@ impl GatewayView {
             info!("the CNI no longer bypasses the gateway");
         }
         subscription.cni_verdict = Some(verdict);
+    }
+
+    /// The CNI's ranges from which a new Pod may get its IP, even if they have no Pod yet. `None`
+    /// until they are known.
+    #[doc(hidden)]
+    pub fn pod_ranges(&self) -> Option<Vec<IpNet>> {
+        self.subscription.lock().pod_ranges.clone()
+    }
+
+    /// Records those ranges, unless the source has ended.
+    pub(super) fn put_pod_ranges(&self, source: u64, ranges: Vec<IpNet>) {
+        let mut subscription = self.subscription.lock();
+        if subscription.source == source {
+            subscription.pod_ranges = Some(ranges);
+        }
     }
 
     /// Changes or removes the BGP configuration of some Nodes, unless the source has ended.

@@ -53,6 +53,8 @@ pub struct Claim {
     pub probe_timeout: Duration,
     /// The reason why the Node does not host the IP. It stays set during retries.
     pub blocker: Option<String>,
+    /// Whether the blocker is an error of this Node, and not another owner of the IP.
+    has_failed: bool,
     pub continuity: Continuity,
     /// Another host that has claimed the hosted IP, and when it last did.
     duplicate: Option<(Mac, Instant)>,
@@ -74,6 +76,7 @@ impl Claim {
             is_routed: false,
             probe_timeout: PROBE_TIMEOUT,
             blocker: None,
+            has_failed: false,
             continuity: Continuity::default(),
             duplicate: None,
             suspects: Suspects::default(),
@@ -172,7 +175,22 @@ impl Claim {
     pub fn block(&mut self, why: String, now: Instant) {
         self.phase = Claim::PROBING;
         self.blocker = Some(why);
+        self.has_failed = false;
         self.next_frame_at = now + CONFLICT_BACKOFF;
+    }
+
+    /// Blocks the claim for an error that another Node may not have.
+    pub fn fail(&mut self, why: String, now: Instant) {
+        self.block(why, now);
+        self.has_failed = true;
+    }
+
+    pub fn find_failure(&self) -> Option<&str> {
+        if self.has_failed {
+            self.blocker.as_deref()
+        } else {
+            None
+        }
     }
 }
 

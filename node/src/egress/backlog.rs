@@ -2,7 +2,8 @@
 //!
 //! iptables-nft restarts a dump after any nftables transaction, and kube-proxy's dump takes a
 //! second in a large cluster. Pod additions and removals are therefore batched, to leave it regular
-//! gaps. Other changes apply at once.
+//! gaps. So are the changes of other Nodes' floating IPs during a rollout, each of which also lists
+//! all of conntrack. Other changes apply at once.
 
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,9 @@ const GAPS: [Duration; 3] = [
     Duration::from_secs(3),
     Duration::from_secs(9),
 ];
+/// So many changes of other Nodes' floating IPs apply at once, unless a gap lies between them. A
+/// Pod's move takes two or three.
+const MAP_CHANGES_MAX: u32 = 8;
 /// How long unknown sources stay on hold after the last awaited Pod, so that the next Pod needs no
 /// transaction.
 const LINGER: Duration = Duration::from_secs(10);
@@ -26,6 +30,12 @@ const LINGER: Duration = Duration::from_secs(10);
 pub struct Backlog {
     orders: Vec<v1::NodeOrder>,
     is_urgent: bool,
+    /// Whether `orders` has more than changes of other Nodes' floating IPs.
+    has_pod_changes: bool,
+    /// When the first of `orders` came.
+    queued_at: Option<Instant>,
+    /// When the last change of other Nodes' floating IPs came, and how many came without a gap.
+    map_changes: Option<(Instant, u32)>,
     awaits_pods: bool,
     lingers_until: Option<Instant>,
     /// The first and the last transaction since the last gap.
@@ -69,11 +79,30 @@ impl Backlog {
         self.is_urgent |= key_by_address(&order.routes, |route| &route.address).any(has_changed)
             || order.assignments.is_some()
             || order.topology.is_some()
-            || order.floating.is_some()
+            || desired.is_local_floating_change(&order)
             || order.all_routes
             || !order.hand_overs.is_empty()
             || (self.awaits_pods && !desired.awaits_pods);
+
+        if order.floating.is_some() {
+            self.is_urgent |= self.count_map_change(now) <= MAP_CHANGES_MAX;
+        }
+        self.has_pod_changes |= order.floating.is_none()
+            || order.awaits_pods.is_some()
+            || !order.routes.is_empty()
+            || !order.ended_routes.is_empty();
+        self.queued_at.get_or_insert(now);
         self.orders.push(order);
+    }
+
+    /// Returns how many have come without a gap.
+    fn count_map_change(&mut self, now: Instant) -> u32 {
+        let count = match self.map_changes {
+            Some((last, count)) if now < last + GAPS[0] => count.saturating_add(1),
+            _ => 1,
+        };
+        self.map_changes = Some((now, count));
+        count
     }
 
     /// The time of the next call to [`Backlog::apply`].
@@ -86,12 +115,20 @@ impl Backlog {
         } else {
             now
         };
-        match self.burst {
-            Some((first, last)) if !self.is_urgent && wanted >= first + BURST_MAX => {
-                Some(wanted.max(last + GAPS[self.gap]))
+        let Some((first, last)) = self.burst else {
+            return Some(wanted);
+        };
+
+        let gap_end = last + GAPS[self.gap];
+        Some(match self.queued_at {
+            _ if self.is_urgent => wanted,
+            // Other transactions must not prolong the time for which the map is stale.
+            Some(queued_at) if !self.has_pod_changes => {
+                wanted.max(gap_end.min(queued_at + GAPS[self.gap]))
             }
-            _ => Some(wanted),
-        }
+            _ if wanted >= first + BURST_MAX => wanted.max(gap_end),
+            _ => wanted,
+        })
     }
 
     pub fn apply(&mut self, desired: &mut DesiredState, now: Instant) {
@@ -101,6 +138,8 @@ impl Backlog {
         desired.awaits_pods =
             self.awaits_pods || self.lingers_until.is_some_and(|until| now < until);
         self.is_urgent = false;
+        self.has_pod_changes = false;
+        self.queued_at = None;
     }
 
     pub fn record_transaction(&mut self, now: Instant) {
@@ -217,6 +256,70 @@ mod tests {
             backlog.push(order, &desired, Instant::now());
             assert_eq!(backlog.is_urgent, is_urgent);
         }
+    }
+
+    /// Maps a floating IP to a Pod, which is on this Node if it has a UID.
+    fn map(number: u8, uid: &str) -> v1::NodeOrder {
+        let mut update = v1::FloatingUpdate::default();
+        update.push_mapping([192, 0, 2, number].into(), Some([10, 0, 0, number].into()));
+        if !uid.is_empty() {
+            update.local.push(v1::FloatingIp {
+                address: format!("192.0.2.{number}"),
+                pod_uid: uid.to_owned(),
+                ..Default::default()
+            });
+        }
+        v1::NodeOrder {
+            floating: Some(update),
+            ..Default::default()
+        }
+    }
+
+    fn list_times(tenths: u32, order: impl Fn(u32) -> Option<v1::NodeOrder>) -> Vec<u32> {
+        let applied = applied(tenths, order).into_iter();
+        applied.map(|(tenth, _)| tenth).collect()
+    }
+
+    #[test]
+    fn a_rollout_of_other_nodes_floating_ips_gets_one_transaction_for_each_gap() {
+        let rollout = list_times(300, |tenth| (tenth % 2 == 0).then(|| map(1, "")));
+        assert_eq!(rollout, [0, 2, 4, 6, 8, 10, 12, 14, 44, 74, 164, 194, 224]);
+    }
+
+    #[test]
+    fn a_single_move_waits_neither_after_a_rollout_nor_for_the_churn_of_other_pods() {
+        let after_rollout = list_times(140, |tenth| {
+            (tenth < 100 || [130, 133].contains(&tenth)).then(|| map(1, ""))
+        });
+        assert!(after_rollout.ends_with(&[130, 133]), "{after_rollout:?}");
+
+        let in_churn = list_times(70, |tenth| {
+            Some(if tenth == 60 {
+                map(1, "")
+            } else {
+                route(tenth, false)
+            })
+        });
+        assert!(in_churn.ends_with(&[49, 60]), "{in_churn:?}");
+    }
+
+    #[test]
+    fn no_change_of_a_local_floating_ip_waits_during_a_rollout() {
+        let mut pod = route(2, true);
+        pod.routes[0].pod_uid = "u".to_owned();
+        let ended = v1::NodeOrder {
+            ended_routes: vec!["10.0.0.2".to_owned()],
+            ..Default::default()
+        };
+
+        let times = list_times(75, |tenth| match tenth {
+            20 | 40 => Some(map(2, "u")),
+            60 => Some(pod.clone()),
+            65 => Some(ended.clone()),
+            70 => Some(map(2, "")),
+            _ => Some(map(1, "")),
+        });
+        assert_eq!(times[8..], [20, 40, 60, 65, 70]);
     }
 
     #[test]

@@ -1,18 +1,19 @@
 //! Checks the sysctls, links and firewall settings that Egress traffic depends on. The agent
 //! reports problems, and changes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use holdfast_api::v1;
 use ipnet::IpNet;
 
 use super::advertiser::AdvertisingStatus;
 use super::desired_state::Pool;
+use super::faults::{Faults, Scope};
 use super::plan::{CILIUM_LINK, Plan};
-use super::routing::{ExitError, check_vlan, choose_link, is_on_no_lan, leaves_cluster};
+use super::routing::{
+    ExitError, check_vlan, choose_link, describe_taken_address, is_on_no_lan, leaves_cluster,
+};
 use crate::netlink::ip::Family;
 use crate::netlink::tunnel;
 
@@ -27,14 +28,13 @@ pub struct Settings<'a> {
     pub silent_gateways: &'a [(IpAddr, u32)],
     pub advertising: AdvertisingStatus,
     /// `None` if the agent only hosts IPs, and Cilium forwards.
-    pub forwarding: Option<Forwarding<'a>>,
-    pub vlan_errors: &'a BTreeMap<u16, Arc<io::Error>>,
+    pub forwarding: Option<Forwarding>,
+    pub faults: &'a Faults,
 }
 
 /// The inputs that matter only if the agent forwards.
-pub struct Forwarding<'a> {
+pub struct Forwarding {
     pub has_strict_firewalld: bool,
-    pub tunnel_error: Option<&'a io::Error>,
 }
 
 /// A setting or state of the Node that breaks Egress traffic.
@@ -43,7 +43,7 @@ enum NodeFault<'a> {
     #[error(transparent)]
     Exit(#[from] ExitError),
     #[error("{0}")]
-    Tunnel(&'a io::Error),
+    Tunnel(&'a str),
     #[error("{0}")]
     AdvertisingStatus(&'a str),
     #[error("the route link {link} is down, or cannot be created")]
@@ -113,10 +113,10 @@ pub fn read_sysctl(name: &str) -> Option<u32> {
 impl Plan<'_> {
     pub fn check_health(&self, node: &str, settings: &Settings) -> v1::NodeHealth {
         let unserved = self.checked_pools(node).filter_map(|pool| {
-            let why = pool
-                .addresses
-                .iter()
-                .find_map(|address| self.check_address(*address, pool, settings).err())?;
+            let why = self
+                .check_pool(pool, settings)
+                .and_then(|()| check_pool_tunnel(pool, settings))
+                .err()?;
             Some((pool.name.clone(), why.to_string()))
         });
 
@@ -129,24 +129,21 @@ impl Plan<'_> {
                 .max();
             uses_tunnel
                 .and_then(|is_tunnelled| match settings.forwarding {
-                    Some(_) => check_family(family, is_tunnelled, settings).err(),
+                    Some(_) if is_tunnelled => check_forwarding(family, settings)
+                        .and_then(|()| check_tunnel(family, settings))
+                        .err(),
+                    Some(_) => check_forwarding(family, settings).err(),
                     None => Some(NodeFault::CiliumMode),
                 })
                 .map(|fault| fault.to_string())
                 .unwrap_or_default()
         });
 
-        let mut listed = self.orders.nodes.get(node).into_iter().flatten();
-        let taken = listed.find(|address| {
-            self.network
-                .agent_addresses()
-                .any(|own| own.network.addr() == **address)
-        });
-        let warning = taken.map(|address| {
-            format!(
-                "the kubelet reports egress IP {address} as a Node address: start it with --node-ip"
-            )
-        });
+        // Without another address, the tunnel's fault says so.
+        let taken = self.list_taken_addresses(node).next();
+        let warning = taken
+            .filter(|_| settings.faults.find(Scope::Tunnel).is_none())
+            .map(describe_taken_address);
 
         let bridged = self
             .local_pods()
@@ -208,6 +205,35 @@ impl Plan<'_> {
             keeps_source_ports: self.options.keeps_source_ports,
             ..v1::NodeHealth::default()
         }
+    }
+
+    /// The faults that no released field of the health can express.
+    pub fn list_scoped_faults(&self, node: &str, settings: &Settings) -> v1::ScopedFaults {
+        let faults = settings.faults;
+        let without_tunnel = self.checked_pools(node).filter(|pool| {
+            check_pool_tunnel(pool, settings).is_err() && self.check_pool(pool, settings).is_ok()
+        });
+
+        let mut scoped = v1::ScopedFaults::default();
+        scoped.pools_without_tunnel = without_tunnel.map(|pool| pool.name.clone()).collect();
+        scoped.tunnel = faults.find(Scope::Tunnel).unwrap_or_default().to_owned();
+        scoped.ips = faults
+            .list_ips()
+            .map(|(address, why)| (address.to_string(), why.to_owned()))
+            .collect();
+        scoped
+    }
+
+    /// The hosted IPs that the Node's `status.addresses` has.
+    pub fn list_taken_addresses(&self, node: &str) -> impl Iterator<Item = IpAddr> {
+        let listed = self.orders.nodes.get(node).into_iter().flatten().copied();
+        listed.filter(|address| self.held_ips().any(|held| held == *address))
+    }
+
+    /// Checks all that a pool needs but the tunnel, and so all that its floating IPs need.
+    fn check_pool<'a>(&'a self, pool: &Pool, settings: &'a Settings) -> Result<(), NodeFault<'a>> {
+        let mut addresses = pool.addresses.iter();
+        addresses.try_for_each(|address| self.check_address(*address, pool, settings))
     }
 
     /// The warnings that depend on whether the agent or Cilium forwards the traffic.
@@ -349,11 +375,10 @@ impl Plan<'_> {
         if family == Family::V6 && of_link(route_link, "disable_ipv6") == Some(1) {
             return Err(NodeFault::Ipv6Disabled { link: route_link });
         }
-        check_family(family, true, settings)?;
+        check_forwarding(family, settings)?;
 
         let routes = network
-            .main_routes
-            .iter()
+            .used_routes()
             .filter(|route| Family::from_address(route.destination.addr()) == family);
         let routes =
             routes.filter(|route| route.gateway.is_some() || route.destination.prefix_len() == 0);
@@ -393,7 +418,7 @@ impl Plan<'_> {
         if let Some(route_link) = self.route_link(address, pool, settings) {
             return self.check_routed(Family::from_address(address), route_link, settings);
         }
-        check_vlan(settings.vlan_errors, pool.vlan)?;
+        check_vlan(settings.faults, pool.vlan)?;
         let link = choose_link(self.network, self.options, address, pool.gateway, pool.vlan)?;
         let Some(name) = self.network.links.get(&link).map(|link| &link.name) else {
             return Ok(());
@@ -418,11 +443,10 @@ impl Plan<'_> {
                 vlan: pool.vlan,
             });
         }
-        check_family(family, true, settings)?;
+        check_forwarding(family, settings)?;
         let defaults = self
             .network
-            .main_routes
-            .iter()
+            .used_routes()
             .filter(|route| route.destination == family.default_route());
         let is_second = defaults.map(|route| route.link != link).min() == Some(true);
         // The IP is added as a /32, so with 2 only a Node IP can put the asker into its subnet.
@@ -470,39 +494,48 @@ fn check_tcp_pickup(settings: &Settings) -> Option<String> {
     is_off.then(|| "no TCP connection survives a failover to this Node: set net.netfilter.nf_conntrack_tcp_loose=1".to_owned())
 }
 
-/// Checks what the agent's own forwarding needs.
-fn check_family<'a>(
+/// Checks that the Node forwards a family, unless that is left to Cilium.
+fn check_forwarding(family: Family, settings: &Settings) -> Result<(), NodeFault<'static>> {
+    if settings.forwarding.is_none() {
+        return Ok(());
+    }
+    check_link_forwarding(family, "all", settings)
+}
+
+fn check_link_forwarding(
     family: Family,
-    uses_tunnel: bool,
-    settings: &Settings<'a>,
-) -> Result<(), NodeFault<'a>> {
+    link: &str,
+    settings: &Settings,
+) -> Result<(), NodeFault<'static>> {
+    let name = format!("{}/conf/{link}/forwarding", sysctl_directory(family));
+    if (settings.sysctl)(&name) == Some(0) {
+        let key = name.replace('/', ".");
+        return Err(NodeFault::ForwardingOff { key });
+    }
+    Ok(())
+}
+
+/// An egress IP needs the tunnel for the Pods of other Nodes.
+fn check_pool_tunnel<'a>(pool: &Pool, settings: &Settings<'a>) -> Result<(), NodeFault<'a>> {
+    let mut addresses = pool.addresses.iter();
+    addresses.try_for_each(|address| check_tunnel(Family::from_address(*address), settings))
+}
+
+fn check_tunnel<'a>(family: Family, settings: &Settings<'a>) -> Result<(), NodeFault<'a>> {
     let Some(forwarding) = &settings.forwarding else {
         return Ok(());
     };
-    if let Some(error) = forwarding.tunnel_error.filter(|_| uses_tunnel) {
-        return Err(NodeFault::Tunnel(error));
-    }
-    // IPv4 forwards by the setting of the incoming link, and IPv6 by the global one.
-    let link = if uses_tunnel && family == Family::V4 {
-        Some(tunnel::NAME)
-    } else {
-        None
-    };
-    let names = ["all"]
-        .into_iter()
-        .chain(link)
-        .map(|link| format!("{}/conf/{link}/forwarding", sysctl_directory(family)));
-    match names
-        .into_iter()
-        .find(|name| (settings.sysctl)(name) == Some(0))
-    {
-        Some(name) => Err(NodeFault::ForwardingOff {
-            key: name.replace('/', "."),
-        }),
-        None if uses_tunnel && family == Family::V6 && forwarding.has_strict_firewalld => {
-            Err(NodeFault::StrictFirewalld)
+    for scope in [Scope::Tunnel, Scope::Family(family)] {
+        if let Some(why) = settings.faults.find(scope) {
+            return Err(NodeFault::Tunnel(why));
         }
-        None => Ok(()),
+    }
+
+    // IPv4 forwards by the setting of the incoming link, and IPv6 by the global one.
+    match family {
+        Family::V4 => check_link_forwarding(family, tunnel::NAME, settings),
+        Family::V6 if forwarding.has_strict_firewalld => Err(NodeFault::StrictFirewalld),
+        Family::V6 => Ok(()),
     }
 }
 

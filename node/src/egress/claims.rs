@@ -1,7 +1,6 @@
 //! The egress IPs that this Node is claiming or hosting, and their addresses on its interfaces.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -14,6 +13,7 @@ use super::advertiser::Advertiser;
 use super::announce::{Claim, Outgoing, PROBE_TIMEOUT, Phase};
 use super::continuity::ReleasedBlocks;
 use super::desired_state::DesiredState;
+use super::faults::Faults;
 use super::fence::{Fence, Leased};
 use super::lifetimes::LinkAddresses;
 use super::options::GatewayOptions;
@@ -228,7 +228,11 @@ impl Claims {
             match exit {
                 Err(error) => {
                     debug!(%address, %error, "cannot host an egress IP");
-                    claim.block(error.to_string(), now);
+                    if error.is_of_node() {
+                        claim.fail(error.to_string(), now);
+                    } else {
+                        claim.block(error.to_string(), now);
+                    }
                 }
                 Ok(exit) => {
                     // A static or routed IP needs no probe.
@@ -251,22 +255,27 @@ impl Claims {
         netlink: &Netlink,
         network: &Network,
         wanted: &BTreeSet<(IpAddr, u32)>,
-    ) -> io::Result<bool> {
+        faults: &mut Faults,
+    ) -> bool {
         let routed = self.advertise_routed(network, wanted);
         let mut present: BTreeMap<_, _> = network
             .agent_addresses()
             .map(|own| ((own.network.addr(), own.link), own.seconds_left))
             .collect();
+
         for (address, link) in present.keys().filter(|key| !wanted.contains(key)) {
-            routing::remove_address(netlink, *link, *address)?;
+            let removed = routing::remove_address(netlink, *link, *address);
+            faults.tolerate("a fenced IP stays on its interface", removed);
         }
         let has_changed = !present.keys().eq(wanted);
         for key @ &(address, link) in
             routing::find_misplaced(network).intersection(&(wanted - &routed))
         {
-            routing::remove_address(netlink, link, address)?;
+            let removed = routing::remove_address(netlink, link, address);
+            faults.tolerate("an IP stays ahead of the Node's own address", removed);
             present.remove(key);
         }
+
         for key @ &(address, link) in wanted.difference(&routed) {
             let lifetime = self.choose_lifetime(address);
             if present.get(key).is_some_and(|left| *left >= lifetime) {
@@ -275,14 +284,14 @@ impl Claims {
 
             let result = routing::put_address(netlink, network, link, address, lifetime + LINGER);
             match (result, self.all.get_mut(&address)) {
-                (Err(error), Some(claim)) => claim.block(error.to_string(), Instant::now()),
+                (Err(error), Some(claim)) => claim.fail(error.to_string(), Instant::now()),
                 (Ok(()), Some(claim)) if claim.is_hosted() && !present.contains_key(key) => {
                     claim.start_announcing();
                 }
                 _ => {}
             }
         }
-        Ok(has_changed)
+        has_changed
     }
 
     /// The minimum remaining lifetime of an address on its interface, in seconds.
@@ -314,7 +323,7 @@ impl Claims {
         ) {
             self.all
                 .entry(address)
-                .and_modify(|claim| claim.block(error.to_string(), Instant::now()));
+                .and_modify(|claim| claim.fail(error.to_string(), Instant::now()));
         }
         routed
     }

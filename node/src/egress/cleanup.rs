@@ -42,7 +42,9 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
             pods.contains(&it.client.ip()) && is_ours(it)
         })?,
     )?;
-    routing::set_rules(&route, &[])?;
+    for rule in routing::MarkRule::list(&route)? {
+        rule.remove(&route)?;
+    }
     // A link loses its routes with its last IPv4 address.
     let mut network = Network::read(&route)?;
     network

@@ -116,7 +116,7 @@ impl ColdStart {
             return Ok(());
         };
         let plan = Plan::new(&self.node, options, &orders, network, [].into());
-        tables::write_tables(netfilter, &plan, None, &[].into())?;
+        tables::write_tables(netfilter, &plan, &[].into())?;
         let pods: HashMap<_, _> = orders
             .routes
             .into_iter()

@@ -1,7 +1,6 @@
 //! Reconciles conntrack with the plan. A tracked connection keeps its original SNAT source even
 //! after the rules change.
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -25,6 +24,8 @@ use crate::netlink::tickle;
 /// The NAT mappings of the selected Pods as of the last conntrack sweep.
 pub struct ConntrackSweeper {
     mappings: Mappings,
+    /// As in [`Plan::internal`]. Empty before any tables were written.
+    internal: Networks,
     /// Whether the tables were incomplete since the last sweep, so that any Pod may have
     /// connections with a wrong source.
     needs_full_sweep: bool,
@@ -149,7 +150,7 @@ impl Mapping {
 }
 
 impl ConntrackSweeper {
-    pub fn from_inherited(claimed: &SelectedTraffic) -> ConntrackSweeper {
+    pub fn from_inherited(claimed: &SelectedTraffic, internal: Networks) -> ConntrackSweeper {
         let mapping = |source| Mapping {
             uid: None,
             is_local: false,
@@ -167,6 +168,7 @@ impl ConntrackSweeper {
         });
         ConntrackSweeper {
             mappings: mappings.collect(),
+            internal,
             needs_full_sweep: false,
             outdated: HashSet::new(),
         }
@@ -193,9 +195,10 @@ impl ConntrackSweeper {
     /// sweep afterwards.
     pub fn record_outdated(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
         let reselected = self.reselected_traffic(&self.build_mappings(plan));
-        if !reselected.is_empty() {
+        if !reselected.is_empty() || self.has_other_exemptions(plan) {
             let entries = Entry::list(netlink, |connection| {
                 look_up_connection(&reselected, connection) == Some(&true)
+                    || self.has_exemption_changed(plan, connection)
             })?;
             self.outdated = entries
                 .iter()
@@ -203,6 +206,19 @@ impl ConntrackSweeper {
                 .collect();
         }
         Ok(())
+    }
+
+    fn has_other_exemptions(&self, plan: &Plan) -> bool {
+        !self.mappings.is_empty() && self.internal != plan.internal
+    }
+
+    /// Whether a selected Pod's server has joined or left the exempt ranges. The connection's NAT is
+    /// then that of the other path, and would keep it broken for as long as the Pod sends.
+    fn has_exemption_changed(&self, plan: &Plan, connection: &Connection) -> bool {
+        let server = connection.server.ip();
+        self.internal.contains(server) != plan.internal.contains(server)
+            && look_up_connection(&self.mappings, connection).is_some_and(Option::is_some)
+            && !is_on_link(plan, connection)
     }
 
     fn build_mappings(&self, plan: &Plan) -> Mappings {
@@ -285,25 +301,7 @@ impl ConntrackSweeper {
     /// connection only from the Pod.
     pub fn sweep(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
         let now = self.build_mappings(plan);
-        let changed = self.changed_traffic(&now);
-        let fenced = LazyCell::new(|| plan.fenced_networks());
-        let is_affected = |connection: &Connection| {
-            let source = connection.source.ip();
-            let is_unplanned = || {
-                source != connection.client.ip()
-                    && fenced.contains(source)
-                    && look_up_connection(&now, connection).is_none_or(Option::is_none)
-            };
-            is_placeholder(connection)
-                || is_reply_tracked_as_new(plan, &fenced, connection)
-                || ((look_up_connection(&changed, connection) == Some(&true) || is_unplanned())
-                    && !is_exempt(plan, connection))
-        };
-        let entries = if changed.is_empty() && !self.needs_full_sweep {
-            Vec::new()
-        } else {
-            Entry::list(netlink, is_affected)?
-        };
+        let entries = self.list_affected(netlink, plan, &now)?;
 
         let mut rewritten = Vec::new();
         let mut ended = Vec::new();
@@ -323,7 +321,9 @@ impl ConntrackSweeper {
             let pod = entry.connection.client.ip();
             let [mapping, before] = [&now, &self.mappings]
                 .map(|all| look_up_connection(all, &connection).and_then(Option::as_ref));
-            let mapping = mapping.filter(|_| !self.outdated.contains(&connection_key(&connection)));
+            let is_outdated = self.outdated.contains(&connection_key(&connection))
+                || is_exempt(plan, &connection);
+            let mapping = if is_outdated { None } else { mapping };
             let action = mapping.map_or(ConntrackAction::Delete, |mapping| {
                 mapping.choose_action(before, pod, connection.source.ip())
             });
@@ -377,10 +377,45 @@ impl ConntrackSweeper {
         }
         *self = ConntrackSweeper {
             mappings: now,
+            internal: plan.internal.clone(),
             needs_full_sweep: false,
             outdated: HashSet::new(),
         };
         Ok(())
+    }
+
+    /// The entries that a sweep must judge. `now` has the plan's mappings.
+    fn list_affected(
+        &self,
+        netlink: &Netlink,
+        plan: &Plan,
+        now: &Mappings,
+    ) -> io::Result<Vec<Entry>> {
+        let changed = self.changed_traffic(now);
+        if changed.is_empty() && !self.needs_full_sweep && !self.has_other_exemptions(plan) {
+            return Ok(Vec::new());
+        }
+
+        let fenced = plan.fenced_networks();
+        Entry::list(netlink, |connection| {
+            if is_placeholder(connection) || is_reply_tracked_as_new(plan, &fenced, connection) {
+                return true;
+            }
+
+            let source = connection.source.ip();
+            let has_egress_ip = source != connection.client.ip() && fenced.contains(source);
+            if self.has_exemption_changed(plan, connection) {
+                // A connection that began under the new tables has the right NAT.
+                return !is_exempt(plan, connection)
+                    || has_egress_ip
+                    || self.outdated.contains(&connection_key(connection));
+            }
+
+            let is_unplanned =
+                has_egress_ip && look_up_connection(now, connection).is_none_or(Option::is_none);
+            (look_up_connection(&changed, connection) == Some(&true) || is_unplanned)
+                && !is_exempt(plan, connection)
+        })
     }
 }
 
@@ -493,14 +528,17 @@ fn connection_key(connection: &Connection) -> (u8, SocketAddr, SocketAddr) {
 
 /// Must agree with the chain `exempt`.
 fn is_exempt(plan: &Plan, connection: &Connection) -> bool {
+    plan.internal.contains(connection.server.ip()) || is_on_link(plan, connection)
+}
+
+/// Whether the Node routes none of a connection's packets: it is the server, or only bridges them.
+fn is_on_link(plan: &Plan, connection: &Connection) -> bool {
     let server = connection.server.ip();
     let is_plain = (connection.source, connection.server)
         == (connection.client, connection.original_destination);
-    plan.internal.contains(server)
-        || plan
-            .network
-            .node_addresses()
-            .any(|own| own.network.addr() == server)
+    plan.network
+        .node_addresses()
+        .any(|own| own.network.addr() == server)
         || (is_plain
             && plan.lans.iter().any(|lan| lan.contains(&server))
             && plan.is_bridged(connection.client.ip()))

@@ -28,6 +28,8 @@ pub struct DesiredState {
     pub floating: BTreeMap<IpAddr, FloatingTarget>,
     /// The ranges of the pools whose Pods reach each other from their floating IPs.
     pub peer_ranges: Networks,
+    /// The CNI's ranges from which a new Pod may get its IP, even if they have no Pod yet.
+    pub pod_ranges: Networks,
     /// Whether a selected Pod is about to start on this Node, or was a moment ago.
     pub awaits_pods: bool,
     pub has_assignments: bool,
@@ -80,6 +82,29 @@ impl DesiredState {
             .iter()
             .filter(|(_, target)| !target.uid.is_empty());
         local.map(|(address, _)| *address)
+    }
+
+    /// Whether an order changes a floating IP of this Node, or the route of its Pod.
+    pub fn is_local_floating_change(&self, order: &v1::NodeOrder) -> bool {
+        let local: Vec<_> = self
+            .floating
+            .iter()
+            .filter(|(_, target)| !target.uid.is_empty())
+            .collect();
+        let has_ip = |address: IpAddr| local.iter().any(|(own, _)| **own == address);
+        let has_pod = |route: &v1::PodRoute| {
+            let mut targets = local.iter();
+            targets.any(|(_, target)| target.uid == route.pod_uid)
+        };
+
+        let changes_map = order.floating.as_ref().is_some_and(|update| {
+            !update.local.is_empty()
+                || (update.is_whole && !local.is_empty())
+                || update.list_mappings().any(|(address, _)| has_ip(address))
+        });
+        let ended = parse_all::<IpAddr>(&order.ended_routes);
+        let ended = ended.iter().filter_map(|pod| self.routes.get(pod));
+        changes_map || order.routes.iter().chain(ended).any(has_pod)
     }
 
     /// The report that the kernel maps these floating IPs as ordered.

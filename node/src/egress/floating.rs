@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use super::desired_state::DesiredState;
+use super::faults::{Faults, Scope};
 use super::floating_peers::FloatingPeers;
 use crate::files;
 use crate::netlink::bridge_ports::find_pod_link;
@@ -140,7 +141,8 @@ impl Ties {
         netlink: &Netlink,
         network: &Network,
         orders: &DesiredState,
-    ) -> io::Result<FloatingPlan> {
+        faults: &mut Faults,
+    ) -> FloatingPlan {
         let before = self.by_pod_ip.clone();
         let searches = std::mem::take(&mut self.searches);
         let mut plan = FloatingPlan::default();
@@ -165,7 +167,10 @@ impl Ties {
                 .filter(|tie| tie.uid == target.uid && tie.revision == target.revision);
             let found = match known {
                 Some(tie) => Some(tie.link),
-                None => find_pod_link(netlink, network, pod)?,
+                None => find_pod_link(netlink, network, pod).unwrap_or_else(|error| {
+                    faults.record(Scope::Ip(address), error);
+                    None
+                }),
             };
             let Some(link) = found else {
                 self.searches.insert(
@@ -208,11 +213,14 @@ impl Ties {
             runs || listed.contains(pod)
         });
         if self.by_pod_ip != before
-            && let Err(error) =
-                files::write_atomically(&self.file, &serde_json::to_vec(&self.by_pod_ip)?, 0o600)
+            && let Err(error) = self.save()
         {
             warn!(%error, "cannot save the interfaces of the Pods with floating IPs");
         }
-        Ok(plan)
+        plan
+    }
+
+    fn save(&self) -> io::Result<()> {
+        files::write_atomically(&self.file, &serde_json::to_vec(&self.by_pod_ip)?, 0o600)
     }
 }

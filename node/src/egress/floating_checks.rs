@@ -7,6 +7,7 @@ use holdfast_api::gateway::NO_POD_INTERFACE;
 use holdfast_api::v1;
 
 use super::plan::Plan;
+use super::routing::describe_taken_address;
 use crate::netlink::ip::Family;
 
 impl Plan<'_> {
@@ -40,13 +41,24 @@ impl Plan<'_> {
 
     /// The faults that may be intended, or that stop only some clients. `filtered` has the floating
     /// IPs whose new inbound connections the Node does not forward.
-    pub fn list_floating_warnings(&self, filtered: &BTreeSet<IpAddr>) -> Vec<v1::FloatingWarning> {
+    pub fn list_floating_warnings(
+        &self,
+        node: &str,
+        filtered: &BTreeSet<IpAddr>,
+    ) -> Vec<v1::FloatingWarning> {
         let mut warnings = Vec::new();
         for address in self.floating.local.keys() {
             let firewall = filtered
                 .contains(address)
                 .then(|| describe_firewall(*address));
-            for message in firewall.into_iter().chain(self.check_hairpin(*address)) {
+            let taken = self.list_taken_addresses(node).find(|ip| ip == address);
+            let messages = [
+                firewall,
+                self.check_hairpin(*address),
+                taken.map(describe_taken_address),
+            ];
+
+            for message in messages.into_iter().flatten() {
                 let mut warning = v1::FloatingWarning::default();
                 warning.address = address.to_string();
                 warning.message = message;

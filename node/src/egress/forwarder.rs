@@ -3,6 +3,7 @@
 //!
 //! An agent that only hosts IPs for Cilium has none.
 
+use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,10 +14,13 @@ use std::time::Instant;
 use netlink_packet_netfilter::NetfilterProtoFamily;
 use tracing::{info, warn};
 
+use super::announce::Claim;
 use super::checks::Forwarding;
 use super::claims::Claims;
+use super::closed_scopes::ClosedScopes;
 use super::connections::{self, ConntrackSweeper};
 use super::desired_state::DesiredState;
+use super::faults::{Faults, Scope};
 use super::floating::FloatingPlan;
 use super::holds::Holds;
 use super::plan::{FullBlock, Plan};
@@ -29,9 +33,12 @@ use crate::netlink::nft::{self, KernelTable, TableId};
 use crate::netlink::socket::Netlink;
 
 const FIREWALLD: TableId = TableId(NetfilterProtoFamily::Inet, "firewalld");
+/// The effect of a failure to update conntrack.
+const STALE_CONNECTIONS: &str = "open connections may stall, or keep their previous egress IP";
 
 pub struct Forwarder {
     state: Arc<State>,
+    closed: ClosedScopes,
     sweeper: ConntrackSweeper,
     /// The egress IPs whose conntrack entries are those of the present hosting.
     carried: BTreeSet<IpAddr>,
@@ -50,13 +57,20 @@ pub struct Forwarder {
 impl Forwarder {
     /// `inherited` is the previous agent's table.
     pub fn new(state: Arc<State>, monitor: TargetSender, inherited: &KernelTable) -> Forwarder {
+        let carried: BTreeSet<IpAddr> = inherited
+            .set_elements("carried")
+            .map(|(address, _)| address)
+            .collect();
+        let sweeper = ConntrackSweeper::from_inherited(
+            &ruleset::read_selected_traffic(inherited),
+            ruleset::read_exempt_networks(inherited),
+        );
+
         Forwarder {
             state,
-            sweeper: ConntrackSweeper::from_inherited(&ruleset::read_selected_traffic(inherited)),
-            carried: inherited
-                .set_elements("carried")
-                .map(|(address, _)| address)
-                .collect(),
+            closed: ClosedScopes::new(carried.iter().copied().map(Scope::Ip)),
+            sweeper,
+            carried,
             is_swept: false,
             holds: Holds::default(),
             floating: None,
@@ -88,8 +102,51 @@ impl Forwarder {
         self.floating.as_ref() == Some(plan)
     }
 
-    /// Clears conntrack for the IPs that the plan begins to use. Call it before the import.
-    pub fn remove_leftovers(&mut self, netfilter: &Netlink, plan: &Plan) -> io::Result<()> {
+    /// Gives conntrack the entries of the IPs that the plan begins to use. If that fails for an IP,
+    /// it is closed, because a stale entry could give one Pod another's replies. Returns whether
+    /// there were any connections to import.
+    pub fn prepare_connections(
+        &mut self,
+        netfilter: &Netlink,
+        plan: &mut Plan,
+        claims: &mut Claims,
+        faults: &mut Faults,
+    ) -> bool {
+        let mut failed = BTreeSet::new();
+        let arriving = self.list_arriving(plan);
+        if !arriving.is_empty()
+            && let Err(error) = self.state.time_step("conntrack", || {
+                connections::remove_leftovers(netfilter, plan, &arriving)
+            })
+        {
+            for scope in arriving.into_iter().map(Scope::Ip) {
+                faults.record(scope, &error);
+                failed.insert(scope);
+            }
+        }
+
+        let mut has_imported = false;
+        for (&address, claim) in &mut claims.all {
+            let scope = Scope::Ip(address);
+            if !plan.exits.contains_key(&address) || failed.contains(&scope) {
+                continue;
+            }
+            match self.import_connections(netfilter, plan, address, claim) {
+                Ok(had_any) => has_imported |= had_any,
+                Err(error) => {
+                    faults.record(scope, error);
+                    failed.insert(scope);
+                }
+            }
+        }
+
+        plan.close_scopes(&failed);
+        self.carried = plan.exits.keys().copied().collect();
+        has_imported
+    }
+
+    /// The IPs that the plan begins to use, and of which conntrack may have leftovers.
+    fn list_arriving(&mut self, plan: &Plan) -> BTreeSet<IpAddr> {
         let carried: BTreeSet<IpAddr> = plan.exits.keys().copied().collect();
         let mut arriving = &carried - &self.carried;
         if arriving
@@ -108,52 +165,38 @@ impl Forwarder {
         } else {
             self.sweeper.request_full_sweep();
         }
-
-        if !arriving.is_empty() {
-            self.state.time_step("conntrack", || {
-                connections::remove_leftovers(netfilter, plan, &arriving)
-            })?;
-        }
-        self.carried = carried;
-        Ok(())
+        arriving
     }
 
-    /// Imports the pending connections of the IPs that the plan uses. Returns whether there were
-    /// any to import.
-    pub fn import_connections(
+    /// Returns whether the claim had any connections to import.
+    fn import_connections(
         &self,
         netfilter: &Netlink,
         plan: &Plan,
-        claims: &mut Claims,
+        address: IpAddr,
+        claim: &mut Claim,
     ) -> io::Result<bool> {
-        let mut has_imported = false;
-        for (address, claim) in claims
-            .all
-            .iter_mut()
-            .filter(|(address, _)| plan.exits.contains_key(address))
-        {
-            let Some(pending) = claim.continuity.pending_import().map(<[_]>::len) else {
-                continue;
-            };
-            let began = Instant::now();
-            let import = self.state.time_step("conntrack", || {
-                hand_over::import_connections(netfilter, plan, &claim.continuity)
-            })?;
-            if let Some(block) = claim.continuity.finish_import(&import.rejected) {
-                hand_over::remove_flows(netfilter, *address, block)?;
-            }
+        let Some(pending) = claim.continuity.pending_import().map(<[_]>::len) else {
+            return Ok(false);
+        };
 
-            let lost = import.skipped + import.rejected.len();
-            let keeps_shared_ports = claim.continuity.kept_block() != 0;
-            let took_ms = began.elapsed().as_millis();
-            info!(%address, connections = pending - lost, keeps_shared_ports, took_ms, "imported connections");
-            if lost > 0 {
-                self.state
-                    .record_discarded(&address.to_string(), lost, "import");
-            }
-            has_imported = true;
+        let began = Instant::now();
+        let import = self.state.time_step("conntrack", || {
+            hand_over::import_connections(netfilter, plan, &claim.continuity)
+        })?;
+        if let Some(block) = claim.continuity.finish_import(&import.rejected) {
+            hand_over::remove_flows(netfilter, address, block)?;
         }
-        Ok(has_imported)
+
+        let lost = import.skipped + import.rejected.len();
+        let keeps_shared_ports = claim.continuity.kept_block() != 0;
+        let took_ms = began.elapsed().as_millis();
+        info!(%address, connections = pending - lost, keeps_shared_ports, took_ms, "imported connections");
+        if lost > 0 {
+            self.state
+                .record_discarded(&address.to_string(), lost, "import");
+        }
+        Ok(true)
     }
 
     /// Adds what this Node knows about source ports to the plan. Call it after the import.
@@ -181,19 +224,51 @@ impl Forwarder {
         plan.replace_shared_blocks(&kept.filter(|(_, block)| *block != 0).collect());
     }
 
-    /// See [`tables::write_tables`].
+    /// Writes the tables, and closes the plan's scopes that the kernel refuses. Returns whether the
+    /// table that steers Pods was missing.
     pub fn write_tables(
         &mut self,
         netfilter: &Netlink,
-        plan: &Plan,
-        mtu: Option<u32>,
+        plan: &mut Plan,
+        faults: &mut Faults,
     ) -> io::Result<bool> {
-        self.sweeper.record_outdated(netfilter, plan)?;
+        faults.tolerate(
+            STALE_CONNECTIONS,
+            self.sweeper.record_outdated(netfilter, plan),
+        );
         self.deselected = self.sweeper.deselected_traffic(plan);
 
+        // An assigned IP has no rules while it is probed for, which says nothing about its fault.
+        let wanted = plan.digest_scopes();
+        self.closed.retain(|scope| match scope {
+            Scope::Ip(address) if plan.orders.assignments.contains_key(&address) => true,
+            _ => wanted.contains_key(&scope),
+        });
+
+        let mut was_missing = false;
+        let write = |closed: &BTreeSet<Scope>| {
+            let mut trial = Cow::Borrowed(&*plan);
+            if !closed.is_empty() {
+                trial.to_mut().close_scopes(closed);
+            }
+            was_missing |= tables::write_tables(netfilter, &trial, &self.deselected)?;
+            Ok(())
+        };
         self.state.time_step("tables", || {
-            tables::write_tables(netfilter, plan, mtu, &self.deselected)
-        })
+            self.closed.write_scopes(&wanted, Instant::now(), write)
+        })?;
+
+        for (scope, why) in self.closed.list() {
+            faults.record(scope, why);
+        }
+        plan.close_scopes(&self.list_closed());
+        self.carried
+            .retain(|address| plan.exits.contains_key(address));
+        Ok(was_missing)
+    }
+
+    pub fn list_closed(&self) -> BTreeSet<Scope> {
+        self.closed.list().map(|(scope, _)| scope).collect()
     }
 
     /// Call after the tables were repaired, because any Pod may then have connections with a wrong
@@ -214,13 +289,12 @@ impl Forwarder {
         }
     }
 
-    /// Brings conntrack into line with the written tables.
-    pub fn sweep_connections(
-        &mut self,
-        netfilter: &Netlink,
-        plan: &Plan,
-        mtu: Option<u32>,
-    ) -> io::Result<()> {
+    /// Brings conntrack into line with the written tables. New connections do not depend on that.
+    pub fn sweep_connections(&mut self, netfilter: &Netlink, plan: &Plan, faults: &mut Faults) {
+        faults.tolerate(STALE_CONNECTIONS, self.try_sweep(netfilter, plan));
+    }
+
+    fn try_sweep(&mut self, netfilter: &Netlink, plan: &Plan) -> io::Result<()> {
         self.state
             .time_step("conntrack", || self.sweeper.sweep(netfilter, plan))?;
         if !self.has_floating_plan(&plan.floating) {
@@ -234,7 +308,7 @@ impl Forwarder {
             .any(|pod| plan.is_bridged(*pod))
         {
             self.state.time_step("tables", || {
-                tables::write_tables(netfilter, plan, mtu, &self.deselected)
+                tables::write_tables(netfilter, plan, &self.deselected)
             })?;
         }
         Ok(())
@@ -252,13 +326,12 @@ impl Forwarder {
     }
 
     /// Reads the inputs of the health checks that concern forwarding.
-    pub fn read_settings<'a>(
-        netfilter: &Netlink,
-        tunnel_error: Option<&'a io::Error>,
-    ) -> io::Result<Forwarding<'a>> {
-        Ok(Forwarding {
-            has_strict_firewalld: nft::has_reverse_path_filter(netfilter, FIREWALLD)?,
-            tunnel_error,
-        })
+    pub fn read_settings(netfilter: &Netlink, faults: &mut Faults) -> Forwarding {
+        let has_filter = nft::has_reverse_path_filter(netfilter, FIREWALLD);
+        Forwarding {
+            has_strict_firewalld: faults
+                .tolerate("cannot check firewalld's rules", has_filter)
+                .unwrap_or(false),
+        }
     }
 }

@@ -12,7 +12,7 @@ use super::desired_state::Pool;
 use super::plan::Plan;
 use super::routing::{choose_link, leaves_cluster};
 use crate::netlink::ip::Family;
-use crate::netlink::network::Route;
+use crate::netlink::route::Route;
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The pause while no probe is being repeated.
@@ -292,6 +292,11 @@ fn find_way_out(plan: &Plan, pool: &Pool, had_default: &BTreeSet<Family>) -> Opt
     let link = choose_link(network, plan.options, address, pool.gateway, pool.vlan).ok()?;
 
     let build_target = |gateway: IpAddr, link: u32| {
+        let device = network.links.get(&link)?;
+        if !device.has_neighbours() {
+            return None;
+        }
+
         // A route's gateway may be link-local, or outside every subnet.
         let is_near = |own: &IpNet| {
             own.contains(&gateway)
@@ -303,7 +308,7 @@ fn find_way_out(plan: &Plan, pool: &Pool, had_default: &BTreeSet<Family>) -> Opt
         Some(Target {
             gateway,
             link,
-            interface: network.links.get(&link)?.name.clone(),
+            interface: device.name.clone(),
             source: source.map(|own| own.network.addr()),
         })
     };
@@ -327,9 +332,10 @@ fn find_way_out(plan: &Plan, pool: &Pool, had_default: &BTreeSet<Family>) -> Opt
     )
 }
 
-/// The default routes, or what comes closest. A host route, as DHCP adds for a resolver, is none.
+/// The default routes in use, or what comes closest. A host route, as DHCP adds for a resolver, is
+/// none.
 fn list_widest_routes_out<'a>(plan: &Plan<'a>, family: Family) -> Vec<&'a Route> {
-    let routes = plan.network.main_routes.iter().filter(|route| {
+    let routes = plan.network.used_routes().filter(|route| {
         let destination = route.destination;
         let is_remote_network =
             route.gateway.is_some() && destination.prefix_len() < destination.max_prefix_len();

@@ -6,6 +6,7 @@
 //! | file | does |
 //! |---|---|
 //! | `options`, `failpoints`, `state` | configuration, test hooks, and the state shared with the rest of the agent |
+//! | `faults`, `closed_scopes` | confine each error to the scope that it harms |
 //! | `fence` | makes the kernel enforce the lease |
 //! | `cooling_ports` | keeps the ports of ended flows from other Pods |
 //! | `floating_peers` | knows which Pods reach each other from their floating IPs |
@@ -15,7 +16,7 @@
 //! | `routing` | programs the tunnel, routes and policy routing rules |
 //! | `lifetimes`, `peering`, `advertiser` | advertise routed addresses while they are leased |
 //! | `announce`, `claims` | probe for an address, install it, and announce it |
-//! | `plan` | decides how each Pod's traffic is handled |
+//! | `plan`, `scopes` | decide how each Pod's traffic is handled, and which scope it belongs to |
 //! | `probes`, `gateways`, `peers` | probe the reachability of gateways and Nodes |
 //! | `floating_checks`, `checks` | find Node settings that would break floating IPs and Egress traffic |
 //! | `ruleset`, `tables` | program the plan into nftables |
@@ -38,6 +39,7 @@ mod backlog;
 mod checks;
 mod claims;
 mod cleanup;
+mod closed_scopes;
 mod cold_start;
 mod connections;
 mod continuity;
@@ -45,6 +47,7 @@ mod cooling_ports;
 mod data_plane;
 mod desired_state;
 mod failpoints;
+mod faults;
 mod fence;
 mod floating;
 mod floating_checks;
@@ -63,6 +66,7 @@ mod routing;
 mod ruleset;
 mod runtime;
 mod saved_routes;
+mod scopes;
 mod session;
 pub mod simulated;
 mod state;

@@ -1,6 +1,7 @@
 //! The plan: how this Node handles each Pod's traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::{IpAddr, SocketAddr};
 
 use holdfast_api::v1;
@@ -60,7 +61,7 @@ impl Path<'_> {
 }
 
 /// The source ports of a Pod, as in `PodRoute`. With the default, it keeps its own.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, Hash, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PortBlocks {
     pub own: u32,
     pub shared: u32,
@@ -74,6 +75,7 @@ pub struct FullBlock {
     pub is_privileged: bool,
 }
 
+#[derive(Clone)]
 pub struct Pod<'a> {
     pub route: &'a v1::PodRoute,
     pub is_local: bool,
@@ -162,12 +164,17 @@ impl<'a> Pod<'a> {
     }
 }
 
+#[derive(Clone)]
 pub struct Plan<'a> {
     pub options: &'a GatewayOptions,
     pub orders: &'a DesiredState,
     pub network: &'a Network,
     /// The egress IPs that this Node uses for SNAT.
     pub exits: BTreeMap<IpAddr, Exit>,
+    /// The IPs of static Egresses, which another program may give this Node at any time.
+    pub static_ips: Vec<IpAddr>,
+    /// `None` without a tunnel.
+    pub tunnel_mtu: Option<u32>,
     pub pods: BTreeMap<IpAddr, Pod<'a>>,
     /// The destinations that bypass the gateway.
     pub internal: Networks,
@@ -258,6 +265,8 @@ impl<'a> Plan<'a> {
             orders,
             network,
             exits,
+            static_ips: orders.static_ips.clone(),
+            tunnel_mtu: None,
             pods,
             internal,
             lans,
@@ -348,6 +357,12 @@ impl<'a> Plan<'a> {
                 .flat_map(|pod| pod.paths.values().filter_map(Path::find_shared_block)),
         );
         blocks
+    }
+
+    /// Changes when the Node gains or loses a link or an address that the tables name.
+    pub fn digest_links(&self) -> u64 {
+        let links = (&self.uplinks, &self.ports, &self.lans, &self.own_ips);
+        BuildHasherDefault::<DefaultHasher>::new().hash_one(links)
     }
 
     /// The link of this index, if it is an uplink and a bridge.

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use holdfast_api::v1;
 use ipnet::IpNet;
@@ -11,16 +10,22 @@ use netlink_packet_route::link::LinkFlags;
 use netlink_packet_route::route::RouteHeader;
 
 use super::desired_state::{DesiredState, parse_vlan_id};
+use super::faults::{Faults, Scope};
 use super::options::{GatewayOptions, RouteClass};
 use crate::netlink::ip::{Family, Networks};
-use crate::netlink::network::{Link, Network, Route};
-use crate::netlink::routing::{MarkRule, add_route, remove_route, set_rules};
+use crate::netlink::network::{Link, Network};
+use crate::netlink::route::Route;
+use crate::netlink::routing::{MarkRule, add_route, remove_route};
 use crate::netlink::socket::Netlink;
 use crate::netlink::tunnel::{self, Tunnel};
 use crate::netlink::{route_link, vlan};
 
 /// The MTU of an uplink that is not known.
 const ETH_DATA_LEN: u32 = 1500;
+/// Linux turns IPv6 off on a link with a smaller MTU.
+const IPV6_MIN_MTU: u32 = 1280;
+/// The effect of a failure to remove a link, a route or a rule that nothing uses.
+const LEFTOVER: &str = "cannot clean up";
 
 /// The link and the route class of an egress IP.
 #[derive(Clone, Copy)]
@@ -39,10 +44,10 @@ pub enum ExitError {
     StaticIpRemoved,
     #[error("another program has added the IP to an interface of this Node")]
     ForeignAddress,
-    #[error(transparent)]
-    RouteLink(Arc<io::Error>),
-    #[error("VLAN {id} has no link: {source}")]
-    VlanLink { id: u16, source: Arc<io::Error> },
+    #[error("{0}")]
+    RouteLink(String),
+    #[error("VLAN {id} has no link: {why}")]
+    VlanLink { id: u16, why: String },
     #[error("no interface is in VLAN {id}")]
     VlanMissing { id: u16 },
     #[error("interface {name} does not exist")]
@@ -58,100 +63,124 @@ pub enum ExitError {
     Route { gateway: IpAddr, source: io::Error },
 }
 
+impl ExitError {
+    /// Whether the IP may work on another Node. Otherwise the cause is who has the IP.
+    pub fn is_of_node(&self) -> bool {
+        !matches!(self, ExitError::StaticIpRemoved | ExitError::ForeignAddress)
+    }
+}
+
 pub struct Routing {
-    /// The tunnel's MTU, or why it is missing. `None` if the agent does not forward.
-    pub tunnel: Option<io::Result<u32>>,
+    /// `None` without a tunnel.
+    pub tunnel_mtu: Option<u32>,
     /// The exit of each assigned address, or why it has none.
     pub exits: BTreeMap<IpAddr, Result<Exit, ExitError>>,
-    /// The error for each VLAN whose link cannot be set up.
-    pub vlan_errors: BTreeMap<u16, Arc<io::Error>>,
 }
 
 impl Routing {
-    /// Reconciles the tunnel, routes and rules with the desired state. A failure for one address
-    /// affects only that one. `advertised_on` names the route link, if the Node advertises
-    /// addresses. Without `forwards`, it removes the tunnel and the routes, and only finds the
-    /// links of the addresses.
+    /// Reconciles the tunnel, routes and rules with the desired state. `advertised_on` names the
+    /// route link, if the Node advertises addresses. An agent that does not forward removes the
+    /// tunnel and the routes, and only finds the links of the addresses.
     pub fn reconcile(
         netlink: &Netlink,
         network: &mut Network,
         node: &str,
         options: &GatewayOptions,
         advertised_on: Option<&str>,
-        orders: &DesiredState,
-        forwards: bool,
+        desired: &DesiredState,
+        faults: &mut Faults,
     ) -> io::Result<Routing> {
-        let assigned = orders
-            .assignments
-            .values()
-            .filter_map(|assignment| parse_vlan_id(assignment.vlan));
-        let vlans = orders
-            .vlans
-            .get(node)
-            .into_iter()
-            .flatten()
-            .copied()
-            .chain(assigned)
-            .collect();
-        let trunk = find_main_uplink(network, node, options, orders)
+        let trunk = find_main_uplink(network, node, options, desired)
             .map(|uplink| vlan::find_trunk(network, uplink));
-        let vlan_errors = vlan::reconcile_links(netlink, network, trunk, &vlans)?;
-        let vlan_errors = vlan_errors
-            .into_iter()
-            .map(|(id, error)| (id, Arc::new(error)))
-            .collect();
+        let vlans = list_vlans(node, desired);
+        for (id, error) in vlan::reconcile_links(netlink, network, trunk, &vlans)? {
+            faults.record(Scope::Vlan(id), error);
+        }
 
         if advertised_on.is_none() {
-            route_link::remove(netlink, network)?;
+            faults.tolerate(LEFTOVER, route_link::remove(netlink, network));
         }
-        let route_link = advertised_on
-            .map(|name| route_link::ensure_link(netlink, network, name).map_err(Arc::new));
+        let route_link = advertised_on.map(|name| {
+            route_link::ensure_link(netlink, network, name).map_err(|error| error.to_string())
+        });
 
-        let tunnel = if forwards {
-            Some(
-                desired_tunnel(network, node, options, orders)
-                    .and_then(|tunnel| Ok((tunnel.reconcile(netlink, network)?, tunnel.mtu))),
-            )
+        let mut tunnel = None;
+        if options.forwards() {
+            match open_tunnel(netlink, network, node, options, desired, faults) {
+                Ok(opened) => tunnel = Some(opened),
+                Err(error) => faults.record(Scope::Tunnel, error),
+            }
         } else {
             // Its routes go with it.
-            tunnel::remove(netlink, network)?;
+            faults.tolerate(LEFTOVER, tunnel::remove(netlink, network));
             let link = network.link_named(tunnel::NAME);
             network.our_routes.retain(|route| Some(route.link) != link);
-            None
-        };
+        }
 
         let mut tables = Tables {
             netlink,
             network,
             options,
-            forwards,
             route_link,
-            vlan_errors,
+            faults,
+            present_rules: MarkRule::list(netlink)?,
             routes: Vec::new(),
             rules: Vec::new(),
         };
-        let tunnel = tunnel.map(|tunnel| {
-            tunnel.and_then(|(link, mtu)| tables.add_tunnel_routes(link).map(|()| mtu))
-        });
-        let exits = orders
+        if let Some((link, mtu)) = tunnel {
+            tables.add_tunnel_routes(link, mtu);
+        }
+        let exits = desired
             .assignments
             .iter()
             .map(|(address, assignment)| (*address, tables.add_exit(*address, assignment)))
             .collect();
-
-        set_rules(netlink, &tables.rules)?;
-        let mut unwanted = network
-            .our_routes
-            .iter()
-            .filter(|route| !tables.routes.contains(route));
-        unwanted.try_for_each(|route| remove_route(netlink, route))?;
+        tables.remove_unwanted();
 
         Ok(Routing {
-            tunnel,
+            tunnel_mtu: tunnel.map(|(_, mtu)| mtu),
             exits,
-            vlan_errors: tables.vlan_errors,
         })
     }
+}
+
+/// The VLANs of the pools that select a Node, and of its IPs.
+fn list_vlans(node: &str, desired: &DesiredState) -> BTreeSet<u16> {
+    let of_pools = desired.vlans.get(node).into_iter().flatten().copied();
+    let assigned = desired
+        .assignments
+        .values()
+        .filter_map(|assignment| parse_vlan_id(assignment.vlan));
+    of_pools.chain(assigned).collect()
+}
+
+/// Returns the tunnel's link and its MTU.
+fn open_tunnel(
+    netlink: &Netlink,
+    network: &mut Network,
+    node: &str,
+    options: &GatewayOptions,
+    desired: &DesiredState,
+    faults: &mut Faults,
+) -> io::Result<(u32, u32)> {
+    let tunnel = desired_tunnel(network, node, options, desired)?;
+    let link = tunnel.reconcile(netlink, network)?;
+
+    // The probes find out which paths that stops.
+    faults.tolerate(
+        "the tunnel may not reach every Node",
+        tunnel.set_peers(netlink, link),
+    );
+    Ok((link, tunnel.mtu))
+}
+
+/// The message for a Node whose `status.addresses` has an IP of a pool.
+pub fn describe_taken_address(address: IpAddr) -> String {
+    format!(
+        "the kubelet reports {address}, an IP of an ExternalIPPool, as the Node's own: start it \
+         with --node-ip, or on Talos, end machine.kubelet.nodeIP.validSubnets and \
+         cluster.etcd.advertisedSubnets with the pool's CIDRs as \"!CIDR\""
+    )
 }
 
 /// With unnumbered uplinks, the Node's IP is on a loopback or dummy link.
@@ -175,8 +204,7 @@ fn find_main_uplink(
             .find(|address| address.network.addr() == *ip)
     })?;
     let default = network
-        .main_routes
-        .iter()
+        .used_routes()
         .find(|route| route.destination.prefix_len() == 0);
     if is_virtual(network.links.get(&own.link)?) {
         default.map(|route| route.link)
@@ -198,9 +226,9 @@ fn desired_tunnel(
             .find(|address| address.network.addr() == *local)?;
         let link = network.links.get(&address.link)?;
         let is_virtual = is_virtual(link);
+        // A VPN's half of the default route does not lead to the other Nodes.
         let outward = network
-            .main_routes
-            .iter()
+            .used_routes()
             .filter(|route| is_virtual && route.destination.prefix_len() == 0);
         let least = outward
             .filter_map(|route| Some(network.links.get(&route.link)?.mtu))
@@ -214,12 +242,16 @@ fn desired_tunnel(
             }),
         ))
     });
-    let why = || {
-        format!(
-            "the tunnel has no local endpoint: no interface has any of the Node's status.addresses {listed:?}"
-        )
+    let Some((local, mtu)) = found else {
+        let is_of_pool = |ip: &&IpAddr| orders.pools.iter().any(|pool| pool.contains(*ip));
+        let why = match listed.iter().find(is_of_pool) {
+            Some(taken) => describe_taken_address(*taken),
+            None => format!("no interface has any of the Node's status.addresses {listed:?}"),
+        };
+        return Err(io::Error::other(format!(
+            "the tunnel has no local endpoint: {why}"
+        )));
     };
-    let (local, mtu) = found.ok_or_else(|| io::Error::other(why()))?;
 
     let family = Family::from_address(local);
     let peers = orders
@@ -283,17 +315,14 @@ pub fn choose_link(
     }
 }
 
-pub fn check_vlan(
-    errors: &BTreeMap<u16, Arc<io::Error>>,
-    vlan: Option<u16>,
-) -> Result<(), ExitError> {
-    let failed = vlan.and_then(|id| errors.get_key_value(&id));
-    failed.map_or(Ok(()), |(id, error)| {
-        Err(ExitError::VlanLink {
-            id: *id,
-            source: error.clone(),
-        })
-    })
+pub fn check_vlan(faults: &Faults, vlan: Option<u16>) -> Result<(), ExitError> {
+    if let Some(id) = vlan
+        && let Some(why) = faults.find(Scope::Vlan(id))
+    {
+        let why = why.to_owned();
+        return Err(ExitError::VlanLink { id, why });
+    }
+    Ok(())
 }
 
 /// Whether a route has destinations outside the cluster.
@@ -362,24 +391,43 @@ struct Tables<'a> {
     netlink: &'a Netlink,
     network: &'a Network,
     options: &'a GatewayOptions,
-    forwards: bool,
     /// The route link of a Node that advertises addresses, or why it is missing.
-    route_link: Option<Result<u32, Arc<io::Error>>>,
-    vlan_errors: BTreeMap<u16, Arc<io::Error>>,
+    route_link: Option<Result<u32, String>>,
+    faults: &'a mut Faults,
+    present_rules: Vec<MarkRule>,
     routes: Vec<Route>,
     rules: Vec<MarkRule>,
 }
 
 impl Tables<'_> {
-    fn add_tunnel_routes(&mut self, link: u32) -> io::Result<()> {
+    fn add_tunnel_routes(&mut self, link: u32, mtu: u32) {
         let families = self
             .network
             .node_addresses()
             .map(|address| Family::from_address(address.network.addr()));
+
         for family in families.collect::<BTreeSet<_>>() {
-            self.add_gateway_routes(RouteClass::TUNNEL, link, tunnel::next_hop(family).into())?;
+            let next_hop = tunnel::next_hop(family).into();
+            if let Err(error) = self.add_gateway_routes(RouteClass::TUNNEL, link, next_hop) {
+                let why = explain_tunnel_route_error(family, mtu, &error);
+                self.faults.record(Scope::Family(family), why);
+            }
         }
-        Ok(())
+    }
+
+    /// A route class is not used again while a route of it is left.
+    fn remove_unwanted(&mut self) {
+        for rule in &self.present_rules {
+            if !self.rules.contains(rule) {
+                self.faults.tolerate(LEFTOVER, rule.remove(self.netlink));
+            }
+        }
+        for route in &self.network.our_routes {
+            if !self.routes.contains(route) {
+                self.faults
+                    .tolerate(LEFTOVER, remove_route(self.netlink, route));
+            }
+        }
     }
 
     fn add_exit(
@@ -420,9 +468,9 @@ impl Tables<'_> {
         }
 
         let vlan = parse_vlan_id(assignment.vlan);
-        check_vlan(&self.vlan_errors, vlan)?;
+        check_vlan(self.faults, vlan)?;
         let link = choose_link(network, self.options, address, gateway, vlan)?;
-        let Some(gateway) = gateway.filter(|_| self.forwards) else {
+        let Some(gateway) = gateway.filter(|_| self.options.forwards()) else {
             return Ok(Exit {
                 link,
                 route_class: RouteClass::DIRECT,
@@ -468,6 +516,7 @@ impl Tables<'_> {
             destination: gateway.trunc(),
             gateway: None,
             link,
+            is_backup: false,
         };
         [
             subnet,
@@ -530,9 +579,32 @@ impl Tables<'_> {
         };
         for rule in exceptions.chain([forwarded, own]) {
             if !self.rules.contains(&rule) {
+                if !self.present_rules.contains(&rule) {
+                    rule.add(self.netlink)?;
+                }
                 self.rules.push(rule);
             }
         }
         Ok(())
+    }
+}
+
+/// The kernel's error says neither why a link lacks IPv6, nor what to do.
+fn explain_tunnel_route_error(family: Family, mtu: u32, error: &io::Error) -> String {
+    let link = tunnel::NAME;
+    match family {
+        Family::V6 if mtu < IPV6_MIN_MTU => format!(
+            "the tunnel's MTU of {mtu} is too small for IPv6: raise the MTU of the interface with \
+             the Node's IP by {}",
+            IPV6_MIN_MTU - mtu
+        ),
+        Family::V6 if error.kind() == io::ErrorKind::PermissionDenied => format!(
+            "IPv6 is disabled on the tunnel: set net.ipv6.conf.default.disable_ipv6=0 and \
+             net.ipv6.conf.{link}.disable_ipv6=0"
+        ),
+        _ => format!(
+            "the tunnel has no {} route: {error}",
+            family.pick("IPv4", "IPv6")
+        ),
     }
 }

@@ -48,6 +48,8 @@ pub(super) struct Readings {
     pub refusal: Option<String>,
     /// The reason why this Node cannot host egress IPs.
     pub error: Option<String>,
+    /// Why it has no tunnel. An unready agent stops a rollout that would break every Node's.
+    pub tunnel_error: Option<String>,
     /// The Egress and the traffic counters of each hosted address.
     pub sent: BTreeMap<IpAddr, (String, Count)>,
     pub dropped: BTreeMap<&'static str, u64>,
@@ -153,7 +155,8 @@ impl State {
         });
         let unnamed =
             (!has_pods).then(|| "the leader has not sent this Node's Pod IPs yet".to_owned());
-        readings.error.clone().or(unleased).or(unnamed)
+        let error = readings.error.as_ref().or(readings.tunnel_error.as_ref());
+        error.cloned().or(unleased).or(unnamed)
     }
 
     /// Waits until the tables contain a Pod. `had_them` means that an earlier sandbox of the Pod

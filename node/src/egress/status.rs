@@ -41,6 +41,7 @@ pub struct DataPlaneStatus {
     pub guarded_ips: Option<BTreeSet<IpAddr>>,
     /// The mappings that the health in `report` has judged.
     pub mappings: Option<v1::FloatingMappings>,
+    pub faults: Option<v1::ScopedFaults>,
 }
 
 pub struct Reporter {

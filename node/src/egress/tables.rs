@@ -44,18 +44,8 @@ pub fn write_fence_only(netlink: &Netlink, plan: &Plan) -> io::Result<bool> {
 pub fn write_tables(
     netlink: &Netlink,
     plan: &Plan,
-    mtu: Option<u32>,
     deselected: &SelectedTraffic,
 ) -> io::Result<bool> {
-    // Only some plans have such rules. If only those failed, the IPs would move without end.
-    if forbids_header_writes(netlink) {
-        return Err(io::Error::other(
-            "nftables: the Egress gateway rewrites packet headers, which this kernel forbids in a \
-             user namespace: run the Node outside one, as in rootful kind, a privileged LXC \
-             container or a VM",
-        ));
-    }
-
     let mut transaction = Transaction::begin();
     update_fence(&mut transaction, netlink, plan)?;
 
@@ -69,10 +59,10 @@ pub fn write_tables(
     };
 
     for (id, table, present) in [
-        (INET, Some(plan.build_inet_table(mtu)), inet),
+        (INET, Some(plan.build_inet_table()), inet),
         (
             TUNNEL,
-            mtu.map(|_| plan.build_tunnel_table()),
+            plan.tunnel_mtu.map(|_| plan.build_tunnel_table()),
             KernelTable::read(netlink, TUNNEL)?,
         ),
         (
@@ -108,7 +98,6 @@ fn forbids_header_writes(netlink: &Netlink) -> bool {
         trial.append_rule(table.id, "trial", &Rule::any().set_ether_daddr([0; 6]));
         trial.remove_table(table.id);
 
-        // The real transaction reports any other error.
         let result = trial.commit(netlink);
         result.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     })
@@ -190,6 +179,15 @@ fn commit(transaction: Transaction, netlink: &Netlink) -> io::Result<()> {
             Err(io::Error::other(format!(
                 "{error}: a kernel module may be missing: run `modprobe -a {MODULES}`"
             )))
+        }
+        Err(error)
+            if error.kind() == ErrorKind::PermissionDenied && forbids_header_writes(netlink) =>
+        {
+            Err(io::Error::other(
+                "nftables: the Egress gateway rewrites packet headers, which this kernel forbids \
+                 in a user namespace: run the Node outside one, as in rootful kind, a privileged \
+                 LXC container or a VM",
+            ))
         }
         result => result,
     }

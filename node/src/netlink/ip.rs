@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use ipnet::IpNet;
+use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
 use netlink_packet_route::AddressFamily;
 
 pub type Mac = [u8; 6];
@@ -77,6 +77,21 @@ pub fn first_address_after(network: IpNet) -> Option<IpAddr> {
             .to_bits()
             .checked_add(1)
             .map(|bits| IpAddr::V6(bits.into())),
+    }
+}
+
+/// The networks from `first` up to, but without, `end`. They extend to the last address unless `end`
+/// is a later one of the same family.
+pub fn list_networks_before(first: IpAddr, end: Option<IpAddr>) -> IpSubnets {
+    match (first, end) {
+        (IpAddr::V4(first), Some(IpAddr::V4(end))) if end > first => {
+            Ipv4Subnets::new(first, (end.to_bits() - 1).into(), 0).into()
+        }
+        (IpAddr::V6(first), Some(IpAddr::V6(end))) if end > first => {
+            Ipv6Subnets::new(first, (end.to_bits() - 1).into(), 0).into()
+        }
+        (IpAddr::V4(first), _) => Ipv4Subnets::new(first, u32::MAX.into(), 0).into(),
+        (IpAddr::V6(first), _) => Ipv6Subnets::new(first, u128::MAX.into(), 0).into(),
     }
 }
 

@@ -9,7 +9,7 @@
 //! | `nft` | nftables |
 //! | `conntrack` | conntrack entries |
 //! | `tickle` | TCP tickle ACKs |
-//! | `next_hops` | the links and gateways of a route |
+//! | `next_hops`, `route` | the links and gateways of a route, and whether the kernel uses it |
 //! | `network` | the current links, addresses and routes |
 //! | `bridge_ports` | the ports by which a bridge leads to other machines |
 //! | `routing` | the agent's own addresses, routes and rules |
@@ -30,6 +30,7 @@ pub mod network;
 mod next_hops;
 pub mod nft;
 pub mod ranges;
+pub mod route;
 pub mod route_link;
 pub mod routing;
 pub mod socket;

@@ -9,7 +9,8 @@ use netlink_packet_route::route::RouteHeader;
 use netlink_sys::{Socket, protocols};
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 
-use super::network::{PROTOCOL, has_our_mark};
+use super::network::has_our_mark;
+use super::route::PROTOCOL;
 use super::socket::{Attributes, NFNLGRP_NFTABLES};
 
 /// `RTNLGRP_LINK` and `RTNLGRP_NEIGH`, and for each family `IFADDR`, `ROUTE`, `RULE` and `NETCONF`.

@@ -1,5 +1,6 @@
 //! The Node's current links, addresses and routes.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
@@ -8,14 +9,13 @@ use ipnet::IpNet;
 use netlink_packet_route::RouteNetlinkMessage::{GetAddress, GetLink, GetRoute};
 use netlink_packet_route::address::{AddressHeader, AddressMessage, AddressScope};
 use netlink_packet_route::link::{LinkFlags, LinkHeader, LinkMessage};
-use netlink_packet_route::route::{RouteFlags, RouteHeader, RouteMessage, RouteType};
+use netlink_packet_route::route::{RouteHeader, RouteMessage};
 
-use super::ip::{Family, Mac, from_octets};
+use super::ip::{Mac, from_octets};
 use super::next_hops::NextHops;
+use super::route::{ListedRoute, PROTOCOL, Route, select_routes};
 use super::socket::{Attributes, Netlink};
 
-/// The protocol number that marks addresses, routes and rules as the agent's own.
-pub const PROTOCOL: u8 = 76;
 /// The metric that marks the agent's addresses too, because RHEL 9 ignores `IFA_PROTO`.
 pub(super) const ADDRESS_METRIC: u32 = 760_076;
 
@@ -36,8 +36,6 @@ const IFA_LOCAL: u16 = 2;
 const IFA_CACHEINFO: u16 = 6;
 const IFA_RT_PRIORITY: u16 = 9;
 const IFA_PROTO: u16 = 11;
-const RTA_DST: u16 = 1;
-const RTA_TABLE: u16 = 15;
 
 #[derive(Clone)]
 pub struct Link {
@@ -55,6 +53,15 @@ pub struct Link {
     pub vlan: Option<Vlan>,
 }
 
+impl Link {
+    /// Whether hosts on it answer ARP and NDP. Those behind a VPN's link do not.
+    pub fn has_neighbours(&self) -> bool {
+        !self
+            .flags
+            .intersects(LinkFlags::Noarp | LinkFlags::Pointopoint | LinkFlags::Loopback)
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Vlan {
     pub id: u16,
@@ -69,15 +76,6 @@ pub struct Address {
     pub is_global: bool,
     pub is_ours: bool,
     pub seconds_left: u32,
-}
-
-/// A multipath route is one of these for each next hop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Route {
-    pub table: u32,
-    pub destination: IpNet,
-    pub gateway: Option<IpAddr>,
-    pub link: u32,
 }
 
 #[derive(Clone)]
@@ -104,11 +102,9 @@ impl Network {
         let routes = netlink.dump(
             "listing routes",
             GetRoute(RouteMessage::default()),
-            |message| parse_route(message, &hops),
+            |message| ListedRoute::parse(message, &hops),
         )?;
-        let (main_routes, our_routes) = routes
-            .into_iter()
-            .flatten()
+        let (main_routes, our_routes) = select_routes(routes)
             .partition(|route| route.table == u32::from(RouteHeader::RT_TABLE_MAIN));
         Ok(Network {
             links,
@@ -157,7 +153,7 @@ impl Network {
     }
 
     /// The Node's address whose subnet contains `address`. A bridge with only containers or VMs,
-    /// such as `docker0`, is no LAN.
+    /// such as `docker0`, is no LAN. Of several, it is the narrowest on a link with neighbours.
     pub fn find_lan_address(&self, address: IpAddr) -> Option<&Address> {
         let is_local_bridge = |link: u32| {
             self.links
@@ -169,8 +165,14 @@ impl Network {
                     .iter()
                     .all(|route| route.link != link || route.gateway.is_none())
         };
+        let rank = |own: &&Address| {
+            let is_lan = self.links.get(&own.link).is_some_and(Link::has_neighbours);
+            Reverse((is_lan, own.network.prefix_len()))
+        };
+
         self.node_addresses()
-            .find(|own| own.network.contains(&address) && !is_local_bridge(own.link))
+            .filter(|own| own.network.contains(&address) && !is_local_bridge(own.link))
+            .min_by_key(rank)
     }
 
     /// The egress IPs that the agent has put on links.
@@ -186,6 +188,11 @@ impl Network {
         self.addresses
             .iter()
             .filter(|address| address.is_global && !address.is_ours)
+    }
+
+    /// The routes of the main table that the kernel uses now.
+    pub fn used_routes(&self) -> impl Iterator<Item = &Route> + Clone {
+        self.main_routes.iter().filter(|route| !route.is_backup)
     }
 
     /// The most specific route of the main table.
@@ -253,34 +260,4 @@ fn parse_address(payload: &[u8]) -> Option<Address> {
 pub(super) fn has_our_mark(address: Attributes) -> bool {
     address.get_array(IFA_PROTO) == Some([PROTOCOL])
         || address.get_array(IFA_RT_PRIORITY) == Some(ADDRESS_METRIC.to_ne_bytes())
-}
-
-fn parse_route(payload: &[u8], hops: &NextHops) -> Option<Vec<Route>> {
-    let header = RouteHeader::parse(payload).ok()?;
-    let attributes = Attributes(payload.get(12..)?);
-    let counts =
-        header.table == RouteHeader::RT_TABLE_MAIN || u8::from(header.protocol) == PROTOCOL;
-    let family = Family::from_netlink(header.address_family)
-        .filter(|_| counts && header.kind == RouteType::Unicast)?;
-    // Cached path MTUs are listed like routes.
-    if header.flags.contains(RouteFlags::Cloned) {
-        return None;
-    }
-    let first = attributes
-        .get(RTA_DST)
-        .and_then(|destination| from_octets(destination.0))
-        .unwrap_or(family.default_route().addr());
-    let destination = IpNet::new(first, header.destination_prefix_length).ok()?;
-    let table = u32::from_ne_bytes(attributes.get_array(RTA_TABLE)?);
-    Some(
-        hops.resolve_route(attributes)
-            .into_iter()
-            .map(|(link, gateway)| Route {
-                table,
-                destination,
-                gateway,
-                link,
-            })
-            .collect(),
-    )
 }

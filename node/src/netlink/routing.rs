@@ -15,7 +15,8 @@ use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteScope, Rout
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleHeader, RuleMessage};
 
 use super::ip::Family;
-use super::network::{ADDRESS_METRIC, Network, PROTOCOL, Route};
+use super::network::{ADDRESS_METRIC, Network};
+use super::route::{PROTOCOL, Route};
 use super::socket::{Attributes, Netlink};
 
 const FRA_IIFNAME: u16 = 3;
@@ -122,7 +123,7 @@ fn send_new_address(
     )
 }
 
-/// The address may have expired already.
+/// The address may have expired already, or gone with its link.
 pub fn remove_address(netlink: &Netlink, link: u32, address: IpAddr) -> io::Result<()> {
     match netlink.request(
         format!("removing {address}"),
@@ -130,6 +131,7 @@ pub fn remove_address(netlink: &Netlink, link: u32, address: IpAddr) -> io::Resu
         DelAddress(address_message(link, address)),
     ) {
         Err(error) if error.kind() == ErrorKind::AddrNotAvailable => Ok(()),
+        Err(_) if Network::links(netlink).is_ok_and(|links| !links.contains_key(&link)) => Ok(()),
         result => result,
     }
 }
@@ -198,27 +200,28 @@ pub struct MarkRule {
     pub table: u32,
 }
 
-/// Reconciles the agent's routing rules with `wanted`.
-pub fn set_rules(netlink: &Netlink, wanted: &[MarkRule]) -> io::Result<()> {
-    let present = netlink.dump(
-        "listing routing rules",
-        GetRule(RuleMessage::default()),
-        MarkRule::parse,
-    )?;
-    for rule in wanted.iter().filter(|rule| !present.contains(rule)) {
+impl MarkRule {
+    /// The agent's routing rules.
+    pub fn list(netlink: &Netlink) -> io::Result<Vec<MarkRule>> {
+        netlink.dump(
+            "listing routing rules",
+            GetRule(RuleMessage::default()),
+            MarkRule::parse,
+        )
+    }
+
+    pub fn add(&self, netlink: &Netlink) -> io::Result<()> {
         netlink.request(
             "adding a routing rule",
             NLM_F_CREATE,
-            NewRule(rule.to_message()),
-        )?;
+            NewRule(self.to_message()),
+        )
     }
-    let mut unwanted = present.iter().filter(|rule| !wanted.contains(rule));
-    unwanted.try_for_each(|rule| {
-        netlink.request("removing a routing rule", 0, DelRule(rule.to_message()))
-    })
-}
 
-impl MarkRule {
+    pub fn remove(&self, netlink: &Netlink) -> io::Result<()> {
+        netlink.request("removing a routing rule", 0, DelRule(self.to_message()))
+    }
+
     fn parse(payload: &[u8]) -> Option<MarkRule> {
         let header = RuleHeader::parse(payload).ok()?;
         let attributes = Attributes(payload.get(12..)?);

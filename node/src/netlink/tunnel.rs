@@ -98,7 +98,7 @@ impl Tunnel {
         {
             put_address(netlink, network, index, ADDRESS, u32::MAX)?;
         }
-        self.set_peers(netlink, index).map(|()| index)
+        Ok(index)
     }
 
     fn create(&self, netlink: &Netlink) -> io::Result<()> {
@@ -130,7 +130,8 @@ impl Tunnel {
         )
     }
 
-    fn set_peers(&self, netlink: &Netlink, link: u32) -> io::Result<()> {
+    /// Returns the first error. The other peers are set all the same.
+    pub fn set_peers(&self, netlink: &Netlink, link: u32) -> io::Result<()> {
         let mut all = NeighbourMessage::default();
         all.header.family = AddressFamily::Bridge;
         let present = netlink.dump(
@@ -163,21 +164,17 @@ impl Tunnel {
             message
         };
 
+        let mut result = Ok(());
         for peer in present.difference(&self.peers) {
-            netlink.request(
-                "removing a peer of the tunnel",
-                0,
-                DelNeighbour(message(peer)),
-            )?;
+            let purpose = format!("removing the peer {} of the tunnel", peer.1);
+            result = result.and(netlink.request(purpose, 0, DelNeighbour(message(peer))));
         }
         for peer in self.peers.difference(&present) {
-            netlink.request(
-                "adding a peer to the tunnel",
-                NLM_F_CREATE | NLM_F_REPLACE,
-                NewNeighbour(message(peer)),
-            )?;
+            let purpose = format!("adding the peer {} to the tunnel", peer.1);
+            let flags = NLM_F_CREATE | NLM_F_REPLACE;
+            result = result.and(netlink.request(purpose, flags, NewNeighbour(message(peer))));
         }
-        Ok(())
+        result
     }
 }
 

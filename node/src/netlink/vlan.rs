@@ -87,12 +87,12 @@ pub fn reconcile_links(
         .values()
         .filter(|link| is_agent_link(link))
         .partition(|link| link.vlan.is_some_and(is_needed));
-    for Link { name, .. } in unwanted {
-        netlink.request(
-            format!("removing {name}"),
-            0,
-            DelLink(link_message(name, [])),
-        )?;
+    let mut errors = BTreeMap::new();
+    for Link { name, vlan, .. } in unwanted {
+        let removal = DelLink(link_message(name, []));
+        if let Err(error) = netlink.request(format!("removing {name}"), 0, removal) {
+            errors.extend(vlan.map(|vlan| (vlan.id, error)));
+        }
     }
 
     let put = |id: u16| {
@@ -110,10 +110,7 @@ pub fn reconcile_links(
         message.header.change_mask = LinkFlags::Up;
         netlink.request(format!("opening {name}"), 0, SetLink(message))
     };
-    let errors = needed
-        .iter()
-        .filter_map(|id| Some((*id, put(*id).err()?)))
-        .collect();
+    errors.extend(needed.iter().filter_map(|id| Some((*id, put(*id).err()?))));
 
     if netlink.changes() != changes {
         *network = Network {

@@ -4,8 +4,9 @@
 //! two Nodes answer for one IP, because only the session opens the fence.
 //!
 //! This file has the event loop, `schedule` decides when a pass is due, and `pass` has the steps of
-//! one.
+//! one. `health` turns a pass into the Node's report.
 
+mod health;
 mod pass;
 mod schedule;
 
@@ -31,6 +32,7 @@ use super::claims::Claims;
 use super::cold_start::ColdStart;
 use super::desired_state::DesiredState;
 use super::failpoints::Failpoints;
+use super::faults::Faults;
 use super::fence::Leased;
 use super::floating::Ties;
 use super::forwarder::Forwarder;
@@ -54,6 +56,8 @@ pub enum Event {
     Order(OrderId, Box<v1::NodeOrder>),
     /// As in [`DesiredState::peer_ranges`].
     PeerRanges(Networks),
+    /// As in [`DesiredState::pod_ranges`].
+    PodRanges(Networks),
     /// A host on the LAN has claimed an IP by ARP or NDP.
     AddressClaimed(AddressClaim),
     /// The lease has expired, or is valid again.
@@ -80,7 +84,9 @@ pub struct DataPlane {
     failpoints: Failpoints,
     reporter: Reporter,
     schedule: Schedule,
+    /// The error of the last pass that concerns the whole Node, and all its others.
     last_error: Option<String>,
+    faults: Faults,
 
     route: Netlink,
     netfilter: Netlink,
@@ -104,12 +110,13 @@ pub struct DataPlane {
     drops: Drops,
 
     network: Network,
+    /// As in [`super::plan::Plan::digest_links`], of the last pass.
+    links_digest: u64,
     /// The time since which a bridge has had no known uplink.
     resolving_since: Option<Instant>,
     claims: Claims,
     gateways: Gateways,
     ties: Ties,
-    dead_links: BTreeSet<u32>,
     cold_start: ColdStart,
     saved_routes: SavedRoutes,
     /// `None` if the agent only hosts IPs.
@@ -160,6 +167,7 @@ impl DataPlane {
             reporter,
             schedule: Schedule::new(Instant::now()),
             last_error: None,
+            faults: Faults::default(),
             route,
             netfilter,
             lan: Lan::open()?,
@@ -174,11 +182,11 @@ impl DataPlane {
             last_flush: None,
             drops: Drops::default(),
             network,
+            links_digest: 0,
             claims,
             resolving_since: None,
             gateways: Gateways::default(),
             ties: Ties::load(run_dir),
-            dead_links: BTreeSet::new(),
             cold_start,
             saved_routes,
             forwarder,
@@ -254,6 +262,12 @@ impl DataPlane {
                     "the pools whose Pods see each other's floating IPs have changed"
                 );
                 self.orders.peer_ranges = ranges;
+                self.request_update(now);
+            }
+            Event::PodRanges(ranges) if ranges == self.orders.pod_ranges => {}
+            Event::PodRanges(ranges) => {
+                debug!(?ranges, "the CNI's ranges have changed");
+                self.orders.pod_ranges = ranges;
                 self.request_update(now);
             }
             Event::AddressClaimed(claim) => {
@@ -388,6 +402,7 @@ impl DataPlane {
         );
 
         self.has_rules = false;
+        let previous = std::mem::take(&mut self.faults);
         let error = self.reconcile().err().map(|error| error.to_string());
         debug!(error = error.as_deref(), took = ?now.elapsed(), "finished the pass");
 
@@ -396,9 +411,14 @@ impl DataPlane {
             warn!(error, "failed to program the data plane");
         }
 
+        self.faults.log_changes(&previous);
+
         let is_broken = self
             .schedule
             .record_pass(now, now.elapsed(), error.is_some());
+        if self.faults != previous {
+            self.schedule.retry_soon(now);
+        }
         // No notification tells that a neighbour has answered, so the next pass comes early.
         if self
             .resolving_since

@@ -1,17 +1,19 @@
 //! One pass of the data plane. Its steps are ordered so that an IP gets no packet before its
 //! conntrack entries and its SNAT rules exist.
+//!
+//! An error that a step returns withdraws the Node. See [`crate::egress::faults`] for all others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tracing::{debug, info};
 
-use super::{DataPlane, RESOLVE_TIMEOUT};
+use super::DataPlane;
 use crate::egress::announce::{Claim, Phase};
-use crate::egress::checks::{self, Settings};
 use crate::egress::desired_state::DesiredState;
+use crate::egress::faults::Scope;
 use crate::egress::fence::Leased;
 use crate::egress::forwarder::Forwarder;
 use crate::egress::options::GatewayOptions;
@@ -21,12 +23,6 @@ use crate::egress::tables;
 use crate::netlink::bridge_ports;
 use crate::netlink::conntrack::Connection;
 use crate::netlink::network::Network;
-use crate::netlink::nft::Count;
-
-/// How long the Node warns after its rules were deleted.
-const FLUSH_WARNING_DURATION: Duration = Duration::from_mins(1);
-const FLUSH_MESSAGE: &str = "another program has deleted the agent's nftables rules, as `nft flush ruleset` does: egress \
-                       traffic was lost or had the wrong source until the agent restored them";
 
 impl DataPlane {
     pub(super) fn reconcile(&mut self) -> io::Result<()> {
@@ -44,7 +40,7 @@ impl DataPlane {
     }
 
     fn run_steps(&mut self, options: &GatewayOptions, orders: &mut DesiredState) -> io::Result<()> {
-        self.release_unassigned(orders)?;
+        self.release_unassigned(orders);
         self.suspend_without_lease(orders)?;
         self.read_network(orders)?;
 
@@ -58,7 +54,7 @@ impl DataPlane {
     }
 
     /// Releases the unassigned IPs, and reports that at once, because another Node waits for it.
-    fn release_unassigned(&mut self, orders: &DesiredState) -> io::Result<()> {
+    fn release_unassigned(&mut self, orders: &DesiredState) {
         let began = Instant::now();
         self.claims.follow_epochs(orders);
         let released: BTreeSet<_> = self
@@ -72,10 +68,10 @@ impl DataPlane {
         let exported = self.export_connections(&released, orders);
         let mut ended = self.claims.remove_withdrawn(orders);
         if released.is_empty() {
-            return Ok(());
+            return;
         }
 
-        let hand_overs = exported?.into_iter().filter_map(|(address, connections)| {
+        let hand_overs = exported.into_iter().filter_map(|(address, connections)| {
             Some(
                 ended
                     .remove(&address)?
@@ -93,7 +89,6 @@ impl DataPlane {
         self.reporter
             .send_status(&self.claims, &self.network, hand_overs);
         info!(addresses = ?released, connections, took_ms = began.elapsed().as_millis(), "released egress IPs");
-        Ok(())
     }
 
     /// Without a lease the Node keeps neither addresses nor SNAT, so that it stays silent even if
@@ -116,7 +111,7 @@ impl DataPlane {
             .filter(|(address, _)| self.leased.covers(*address))
             .collect();
         self.claims
-            .reconcile_addresses(&self.route, &network, &kept)?;
+            .reconcile_addresses(&self.route, &network, &kept, &mut self.faults);
 
         let hosted = self
             .claims
@@ -124,7 +119,7 @@ impl DataPlane {
             .map(|(address, _)| address)
             .filter(|address| self.claims.leased.covers(*address) && !self.leased.covers(*address))
             .collect();
-        for (address, connections) in self.export_connections(&hosted, orders)? {
+        for (address, connections) in self.export_connections(&hosted, orders) {
             self.claims
                 .all
                 .entry(address)
@@ -135,16 +130,21 @@ impl DataPlane {
     }
 
     fn export_connections(
-        &self,
+        &mut self,
         addresses: &BTreeSet<IpAddr>,
         orders: &DesiredState,
-    ) -> io::Result<BTreeMap<IpAddr, Vec<Connection>>> {
-        match &self.forwarder {
-            Some(forwarder) if !addresses.is_empty() => {
-                forwarder.export_connections(&self.netfilter, &self.node, orders, addresses)
-            }
-            _ => Ok(BTreeMap::new()),
+    ) -> BTreeMap<IpAddr, Vec<Connection>> {
+        let Some(forwarder) = &self.forwarder else {
+            return BTreeMap::new();
+        };
+        if addresses.is_empty() {
+            return BTreeMap::new();
         }
+
+        let exported = forwarder.export_connections(&self.netfilter, &self.node, orders, addresses);
+        self.faults
+            .tolerate("an IP has left without its connections", exported)
+            .unwrap_or_default()
     }
 
     fn read_network(&mut self, orders: &DesiredState) -> io::Result<()> {
@@ -182,7 +182,7 @@ impl DataPlane {
         let mut kept = self.claims.inherited();
         kept.retain(|(address, _)| self.leased.covers(*address));
         self.claims
-            .reconcile_addresses(&self.route, &self.network, &kept)?;
+            .reconcile_addresses(&self.route, &self.network, &kept, &mut self.faults);
         self.claims.leased.clone_from(&self.leased);
 
         tables::end_floating_mappings(
@@ -207,15 +207,7 @@ impl DataPlane {
     ) -> io::Result<()> {
         self.cold_start.save_checkpoint(orders);
 
-        let mut routing = self.program_routes(orders)?;
-        let mtu = routing
-            .tunnel
-            .as_ref()
-            .and_then(|tunnel| tunnel.as_ref().ok())
-            .copied();
-        let links = self.check_links(&routing, orders);
-
-        let exits = std::mem::take(&mut routing.exits);
+        let Routing { tunnel_mtu, exits } = self.program_routes(orders)?;
         let exits = self
             .claims
             .claim_assigned(orders, &self.network, exits, &self.leased);
@@ -227,18 +219,16 @@ impl DataPlane {
 
         let network = self.network.clone();
         let mut plan = Plan::new(&self.node, options, orders, &network, exits);
-        let mut floating = self.ties.reconcile(&self.route, &network, orders)?;
+        plan.tunnel_mtu = tunnel_mtu;
+        let mut floating = self
+            .ties
+            .reconcile(&self.route, &network, orders, &mut self.faults);
         floating
             .guards
             .retain(|_, guard| guard.port.is_none() || tables::can_filter_bridges(&self.netfilter));
         plan.apply_floating(floating);
-        if let Some(forwarder) = &self.forwarder {
-            // A Pod's interface comes and goes without an order.
-            self.is_settled &= forwarder.has_floating_plan(&plan.floating);
-        }
 
-        self.import_connections(&mut plan, &taken)?;
-        self.write_tables(&plan, mtu)?;
+        self.program_scopes(&mut plan, &taken)?;
         self.stop_at_failpoint("mapped", &taken);
 
         // Such an address stays fenced until the pass after its removal.
@@ -249,13 +239,13 @@ impl DataPlane {
             debug!("keeping removed IPs fenced until the next pass");
             self.failpoints.stop_if_set("unmapped");
         }
-        self.install_addresses(&plan, &taken)?;
+        self.install_addresses(&plan, &taken);
         self.has_removed_peer = plan.held_ips().any(|address| {
             !plan.exits.contains_key(&address) && plan.floating.peers.ranges.contains(address)
         });
 
         if let Some(forwarder) = &mut self.forwarder {
-            forwarder.sweep_connections(&self.netfilter, &plan, mtu)?;
+            forwarder.sweep_connections(&self.netfilter, &plan, &mut self.faults);
         }
         if !self.is_settled {
             self.record_plan(&plan);
@@ -263,18 +253,18 @@ impl DataPlane {
         self.is_settled = !has_leftovers;
 
         if let Some(forwarder) = &mut self.forwarder {
-            forwarder.renew_holds(&self.netfilter, &plan)?;
+            self.faults.tolerate(
+                "a Pod that is slow to start may leave with the Node's IP",
+                forwarder.renew_holds(&self.netfilter, &plan),
+            );
         }
-        self.check_health(&plan, &routing)?;
-        self.read_counters(&plan)
-            .and(routing.tunnel.transpose())
-            .and(links)
+        self.report_health(&plan);
+        Ok(())
     }
 
     fn program_routes(&mut self, orders: &DesiredState) -> io::Result<Routing> {
         let changes = self.route.changes();
         let link = self.claims.advertiser.link_name();
-        let forwards = self.forwarder.is_some();
 
         let routing = self.state.time_step("routes", || {
             Routing::reconcile(
@@ -284,7 +274,7 @@ impl DataPlane {
                 &self.options,
                 link,
                 orders,
-                forwards,
+                &mut self.faults,
             )
         })?;
 
@@ -292,36 +282,6 @@ impl DataPlane {
         debug!(has_changed, "reconciled the routes");
         self.record_repair_if("routes", has_changed);
         Ok(routing)
-    }
-
-    /// Fails while the link of an IP has no carrier, even after the IP has moved, so that the IP
-    /// does not return.
-    fn check_links(&mut self, routing: &Routing, orders: &DesiredState) -> io::Result<()> {
-        let pooled = routing
-            .exits
-            .iter()
-            .filter(|(address, _)| orders.assignments[*address].epoch != 0);
-        self.dead_links
-            .extend(pooled.filter_map(|(_, exit)| Some(exit.as_ref().ok()?.link)));
-
-        let network = &self.network;
-        self.dead_links
-            .retain(|link| network.links.contains_key(link) && !network.has_carrier(*link));
-        // A failed pass would cost the floating IPs their lease. The pool's own check moves the others.
-        let has_floating_ips = orders
-            .floating
-            .values()
-            .any(|target| !target.uid.is_empty());
-        let dead = self
-            .dead_links
-            .first()
-            .filter(|_| !has_floating_ips)
-            .map(|link| &network.links[link].name);
-        dead.map_or(Ok(()), |name| {
-            Err(io::Error::other(format!(
-                "the interface {name} is down: it has no carrier"
-            )))
-        })
     }
 
     /// The IPs that this pass begins to host.
@@ -337,25 +297,57 @@ impl DataPlane {
             .collect()
     }
 
-    fn import_connections(&mut self, plan: &mut Plan, taken: &[IpAddr]) -> io::Result<()> {
-        let Some(forwarder) = &mut self.forwarder else {
-            return Ok(());
-        };
-        forwarder.remove_leftovers(&self.netfilter, plan)?;
-
-        if forwarder.import_connections(&self.netfilter, plan, &mut self.claims)?
-            && !taken.is_empty()
-        {
-            self.failpoints.stop_if_set("imported");
+    /// Programs conntrack and nftables. The plan loses the scopes for which that fails, and their
+    /// claims start again.
+    fn program_scopes(&mut self, plan: &mut Plan, taken: &[IpAddr]) -> io::Result<()> {
+        let mut has_imported = false;
+        let wanted: Vec<IpAddr> = plan.exits.keys().copied().collect();
+        if let Some(forwarder) = &mut self.forwarder {
+            has_imported = forwarder.prepare_connections(
+                &self.netfilter,
+                plan,
+                &mut self.claims,
+                &mut self.faults,
+            );
+            if has_imported && !taken.is_empty() {
+                self.failpoints.stop_if_set("imported");
+            }
+            forwarder.choose_ports(plan, &mut self.claims);
         }
-        forwarder.choose_ports(plan, &mut self.claims);
+        self.write_tables(plan)?;
+
+        for address in wanted {
+            if !plan.exits.contains_key(&address)
+                && let Some(why) = self.faults.find(Scope::Ip(address))
+                && let Some(claim) = self.claims.all.get_mut(&address)
+            {
+                claim.fail(why.to_owned(), Instant::now());
+                // Only a full sweep finds the imported entries of an IP that never had rules.
+                if has_imported && let Some(forwarder) = &mut self.forwarder {
+                    forwarder.request_full_sweep();
+                }
+            }
+        }
         Ok(())
     }
 
-    fn write_tables(&mut self, plan: &Plan, mtu: Option<u32>) -> io::Result<()> {
+    fn write_tables(&mut self, plan: &mut Plan) -> io::Result<()> {
+        // The tables follow a new link, which is no repair.
+        let links_digest = plan.digest_links();
+        self.is_settled &= std::mem::replace(&mut self.links_digest, links_digest) == links_digest;
+
         let changes = self.netfilter.changes();
         let was_missing = match &mut self.forwarder {
-            Some(forwarder) => forwarder.write_tables(&self.netfilter, plan, mtu)?,
+            Some(forwarder) => {
+                let closed = forwarder.list_closed();
+                let was_missing =
+                    forwarder.write_tables(&self.netfilter, plan, &mut self.faults)?;
+
+                // Without an order, a scope opens or closes, and a Pod's interface comes or goes.
+                self.is_settled &= forwarder.list_closed() == closed
+                    && forwarder.has_floating_plan(&plan.floating);
+                was_missing
+            }
             None => self
                 .state
                 .time_step("tables", || tables::write_fence_only(&self.netfilter, plan))?,
@@ -380,7 +372,7 @@ impl DataPlane {
     }
 
     /// Adds the addresses to their interfaces, and announces those that are `taken` in this pass.
-    fn install_addresses(&mut self, plan: &Plan, taken: &[IpAddr]) -> io::Result<()> {
+    fn install_addresses(&mut self, plan: &Plan, taken: &[IpAddr]) {
         self.claims.floating = plan.orders.list_local_floating_ips().collect();
 
         let pooled = plan
@@ -389,8 +381,8 @@ impl DataPlane {
             .collect();
         let has_changed = self.state.time_step("addresses", || {
             self.claims
-                .reconcile_addresses(&self.route, plan.network, &pooled)
-        })?;
+                .reconcile_addresses(&self.route, plan.network, &pooled, &mut self.faults)
+        });
         debug!(has_changed, "reconciled the addresses");
         self.record_repair_if("addresses", has_changed);
         self.stop_at_failpoint("addressed", taken);
@@ -418,7 +410,6 @@ impl DataPlane {
         if let Some(forwarder) = &self.forwarder {
             forwarder.measure(&self.netfilter, plan);
         }
-        Ok(())
     }
 
     fn record_plan(&mut self, plan: &Plan) {
@@ -429,80 +420,6 @@ impl DataPlane {
             let routes = self.state.readings().routes.clone();
             self.saved_routes.save(routes);
         }
-    }
-
-    fn check_health(&mut self, plan: &Plan, routing: &Routing) -> io::Result<()> {
-        self.gateways.choose_targets(&self.node, plan);
-        let gateways = self.gateways.list_findings();
-        let tunnel_error = routing
-            .tunnel
-            .as_ref()
-            .and_then(|tunnel| tunnel.as_ref().err());
-        let settings = Settings {
-            sysctl: &checks::read_sysctl,
-            silent_gateways: &gateways.unconfirmed,
-            advertising: self.claims.advertiser.status(Instant::now()),
-            forwarding: self
-                .forwarder
-                .is_some()
-                .then(|| Forwarder::read_settings(&self.netfilter, tunnel_error))
-                .transpose()?,
-            vlan_errors: &routing.vlan_errors,
-        };
-        self.state.readings().has_no_restart_helper = settings.advertising.has_no_restart_helper;
-
-        let mapped = plan.mapped_floating_ips().map(|(address, _)| address);
-        let mut mappings = plan.orders.digest_mappings(mapped);
-        mappings.warnings = plan.list_floating_warnings(&self.drops.inbound);
-        self.reporter.next.mappings = Some(mappings);
-
-        let health = self
-            .reporter
-            .next
-            .report
-            .health
-            .insert(plan.check_health(&self.node, &settings));
-        health.gateway_faults = gateways.faults;
-        if self
-            .resolving_since
-            .is_none_or(|since| since.elapsed() > RESOLVE_TIMEOUT)
-        {
-            health.warnings.extend(plan.check_bridge_uplinks());
-        }
-        health.warnings.extend(plan.floating.describe_unguarded());
-        health.warnings.extend(self.drops.describe_untracked());
-        health
-            .warnings
-            .extend(self.claims.advertiser.describe_short_routes());
-        health
-            .warnings
-            .extend(self.claims.describe_duplicates(Instant::now()));
-        if self
-            .last_flush
-            .is_some_and(|at| at.elapsed() < FLUSH_WARNING_DURATION)
-        {
-            health.warnings.push(FLUSH_MESSAGE.to_owned());
-        }
-        Ok(())
-    }
-
-    fn read_counters(&self, plan: &Plan) -> io::Result<()> {
-        if self.forwarder.is_some() {
-            return tables::read_counters(&self.netfilter, plan, &self.state);
-        }
-
-        // Cilium's traffic passes no counter of ours.
-        let hosted = plan.exits.keys().map(|address| {
-            (
-                *address,
-                (
-                    plan.orders.assignments[address].egress.clone(),
-                    Count::default(),
-                ),
-            )
-        });
-        self.state.readings().sent = hosted.collect();
-        Ok(())
     }
 
     /// A change to a kernel that had the desired state undoes that of another program.

@@ -32,6 +32,11 @@ impl Schedule {
         self.due = self.due.min(time);
     }
 
+    /// A new fault may be a race with another program.
+    pub fn retry_soon(&mut self, now: Instant) {
+        self.advance_to(now + RETRY_INTERVAL);
+    }
+
     pub fn record_notification(&mut self, now: Instant) {
         self.advance_to(now + self.debounce);
     }

@@ -10,9 +10,9 @@ use super::{DNAT, INET, NEW};
 use crate::egress::options::RouteClass;
 use crate::egress::plan::{CILIUM_LINK, Plan};
 use crate::netlink::ip::{Family, octets};
-use crate::netlink::network::Route;
 use crate::netlink::nft::Field::{self, Destination, OriginalDestination, Source};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
+use crate::netlink::route::Route;
 
 /// The map of all floating IPs to their Pod IPs.
 const FLOATING: &str = "floating";

@@ -220,11 +220,11 @@ impl Plan<'_> {
     /// Another program moves a static egress IP, so a Node has it before it has its connections. It
     /// must neither reset those nor track them as inbound ones.
     fn add_static_guard(&self, table: &mut Table) {
-        if self.orders.static_ips.is_empty() {
+        if self.static_ips.is_empty() {
             return;
         }
 
-        table.add_set("static", self.orders.static_ips.iter().copied());
+        table.add_set("static", self.static_ips.iter().copied());
         let unknown = for_both_families(|rule| {
             rule.has_any_of(Field::State, NEW_OR_INVALID)
                 .in_set(Destination, "static")

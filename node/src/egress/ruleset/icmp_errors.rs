@@ -26,14 +26,21 @@ impl Plan<'_> {
     fn route_errors_to_tunnel(&self, table: &mut Table) -> [Rule; 2] {
         // An error after SNAT comes from the egress IP, which the Pod's Node would not let onto its
         // bridge.
-        let sources = self.node_ips().map(|own| {
-            let family = Family::from_address(own);
-            Rule::ip(family)
-                .l4proto(family.pick(1, 58))
-                .in_set(Source, "held")
-                .set_icmp_source(own)
-        });
-        table.add_chain("icmp-error", None, sources);
+        let from_held = for_both_families(|rule| rule.in_set(Source, "held").goto("icmp-source"));
+        table.add_chain("icmp-error", None, from_held);
+
+        // These rules need no IP, so a kernel that forbids header writes refuses the tunnel, and not
+        // each IP in turn.
+        let mut sources = Vec::new();
+        if self.tunnel_mtu.is_some() {
+            sources.extend(self.node_ips().map(|own| {
+                let family = Family::from_address(own);
+                Rule::ip(family)
+                    .l4proto(family.pick(1, 58))
+                    .set_icmp_source(own)
+            }));
+        }
+        table.add_chain("icmp-source", None, sources);
 
         for_both_families(|rule| {
             rule.has_any_of(Field::State, RELATED)

@@ -52,7 +52,7 @@ pub use self::unknown::{
 use super::fence;
 use super::plan::Plan;
 use crate::netlink::conntrack::UDP;
-use crate::netlink::ip::Family;
+use crate::netlink::ip::{Family, Networks};
 use crate::netlink::nft::Field::{self, Destination, OriginalDestination, OriginalSource, Source};
 use crate::netlink::nft::{KernelTable, Rule, Table, TableId, Value};
 use crate::netlink::ranges::Ranges;
@@ -117,6 +117,11 @@ pub fn read_selected_traffic(present: &KernelTable) -> SelectedTraffic {
     claimed
 }
 
+/// The destinations that the previous agent's table exempts.
+pub fn read_exempt_networks(present: &KernelTable) -> Networks {
+    present.read_networks("internal")
+}
+
 /// Rules that accept both directions of the connections that an unselected Pod has opened. They
 /// exclude ICMP errors about such a connection, which any Pod can send.
 fn accept_unselected_pods() -> [Rule; 2] {
@@ -130,7 +135,7 @@ fn accept_unselected_pods() -> [Rule; 2] {
 
 impl Plan<'_> {
     /// The table `inet holdfast`, which steers and translates the Pods' traffic.
-    pub fn build_inet_table(&self, tunnel_mtu: Option<u32>) -> Table {
+    pub fn build_inet_table(&self) -> Table {
         let mut table = Table::new(INET);
         table.add_set("carried", self.exits.keys().copied());
         table.add_set(
@@ -152,7 +157,7 @@ impl Plan<'_> {
         table.add_chain(BYPASS_CHAIN, None, []);
         self.add_exempt_chain(&mut table);
         self.add_mark_chains(&mut table);
-        self.add_steering_chains(&mut table, tunnel_mtu);
+        self.add_steering_chains(&mut table);
         self.add_counters(&mut table);
         self.add_snat_chains(&mut table);
         self.add_guard_chains(&mut table);

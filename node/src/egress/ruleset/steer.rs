@@ -41,7 +41,7 @@ fn drop_untracked() -> Rule {
 }
 
 impl Plan<'_> {
-    pub(super) fn add_steering_chains(&self, table: &mut Table, tunnel_mtu: Option<u32>) {
+    pub(super) fn add_steering_chains(&self, table: &mut Table) {
         let own = |path: &Path| match path.verdict {
             Verdict::Bypass => BYPASS_CHAIN.to_owned(),
             Verdict::Drop => "unplaced".to_owned(),
@@ -89,9 +89,13 @@ impl Plan<'_> {
         );
         rules.extend(for_both_families(|rule| rule.vmap(Source, "pods")));
         rules.extend(self.transit_rules());
-        rules.extend(for_both_families(|rule| {
-            rule.in_set(Source, "internal").goto("unknown-source")
-        }));
+        // A range is not exempt yet when its first Pod starts.
+        table.add_interval_set("pod-ranges", &self.orders.pod_ranges);
+        for sources in ["internal", "pod-ranges"] {
+            rules.extend(for_both_families(|rule| {
+                rule.in_set(Source, sources).goto("unknown-source")
+            }));
+        }
         table.add_chain(
             "steer",
             Some(Hook::Filter(PreRouting, self.options.hook_priority)),
@@ -106,7 +110,7 @@ impl Plan<'_> {
 
         self.add_reply_chain(table);
         add_tunnel_input_chain(table);
-        add_opening_chains(table, tunnel_mtu);
+        add_opening_chains(table, self.tunnel_mtu);
         self.add_exit_chains(table);
     }
 

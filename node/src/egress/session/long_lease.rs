@@ -44,6 +44,7 @@ impl Session {
 
         let mut extension = v1::ReportExtension::default();
         extension.mappings.clone_from(&self.plane_status.mappings);
+        extension.faults.clone_from(&self.plane_status.faults);
         extension.long_lease_ips = self.list_requested().map(|ip| ip.to_string()).collect();
         extension.has_long_restart_lease =
             durations.is_some_and(|lengths| lengths.long_restart > lengths.restart);

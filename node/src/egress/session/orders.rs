@@ -62,6 +62,11 @@ impl Session {
             self.outputs
                 .push(Output::DataPlane(Event::PeerRanges(cidrs.collect())));
         }
+        if let Some(ranges) = &extension.pod_ranges {
+            let cidrs = ranges.cidrs.iter().filter_map(|cidr| cidr.parse().ok());
+            self.outputs
+                .push(Output::DataPlane(Event::PodRanges(cidrs.collect())));
+        }
         let id = stream.received;
         if order != v1::NodeOrder::default() {
             self.update_route_digests(&order);

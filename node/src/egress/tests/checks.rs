@@ -6,6 +6,7 @@ use super::fixture::{Node, UPLINK, cidr, ip};
 use crate::egress::advertiser::AdvertisingStatus;
 use crate::egress::checks::{Forwarding, Settings};
 use crate::egress::desired_state::Pool;
+use crate::egress::faults::Faults;
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
@@ -99,11 +100,10 @@ fn a_pool_is_unserved_if_its_traffic_would_not_pass() {
             sysctl: &|name| (name == setting.0).then_some(setting.1),
             forwarding: Some(Forwarding {
                 has_strict_firewalld: setting.0 == "firewalld",
-                tunnel_error: None,
             }),
             silent_gateways: &[(ip("198.51.100.1"), UPLINK), (ip("203.0.113.1"), 7)],
             advertising: AdvertisingStatus::default(),
-            vlan_errors: &[].into(),
+            faults: &Faults::default(),
         };
         let why = node
             .plan()
@@ -180,11 +180,10 @@ fn a_pool_on_no_lan_is_routed_and_needs_a_route_and_a_session() {
             sysctl: &|_| None,
             forwarding: Some(Forwarding {
                 has_strict_firewalld: false,
-                tunnel_error: None,
             }),
             silent_gateways: &[],
             advertising,
-            vlan_errors: &[].into(),
+            faults: &Faults::default(),
         };
         let mut health = node.plan().check_health("here", &settings);
         let why = health.unserved_pools.remove("p");
@@ -215,7 +214,7 @@ fn cilium_may_prefer_an_egress_ip_below_the_nodes_own() {
             forwarding: None,
             silent_gateways: &[],
             advertising: AdvertisingStatus::default(),
-            vlan_errors: &[].into(),
+            faults: &Faults::default(),
         };
 
         let warnings = node.plan().check_health("here", &settings).warnings;

@@ -4,6 +4,7 @@ use super::fixture::{Node, cidr, ip};
 use crate::egress::connections::ConntrackSweeper;
 use crate::egress::ruleset::SelectedTraffic;
 use crate::netlink::ip::Family;
+use crate::netlink::ip::Networks;
 use crate::netlink::ranges::Ranges;
 
 const POD: &str = "10.244.1.5";
@@ -66,7 +67,8 @@ fn only_the_connections_whose_route_has_changed_are_touched() {
             [vec![0, 1], vec![], vec![0, 1]],
         ),
     ] {
-        let mut sweeper = ConntrackSweeper::from_inherited(&SelectedTraffic::new());
+        let mut sweeper =
+            ConntrackSweeper::from_inherited(&SelectedTraffic::new(), Networks::default());
         sweeper.simulate_sweep(&node([FIRST, SECOND, None]).plan());
         let deselected = sweeper.deselected_traffic(&node(now).plan());
         let [changed, reselected] = sweeper.simulate_sweep(&node(now).plan());
@@ -81,8 +83,10 @@ fn only_the_connections_whose_route_has_changed_are_touched() {
 #[test]
 fn a_restarted_agent_keeps_connections_that_no_egress_applied_to() {
     let claimed = Ranges::by_longest_prefix(Family::V4, false, [(cidr("192.0.2.0/24"), true)]);
-    let mut sweeper =
-        ConntrackSweeper::from_inherited(&SelectedTraffic::from([(ip(POD), claimed)]));
+    let mut sweeper = ConntrackSweeper::from_inherited(
+        &SelectedTraffic::from([(ip(POD), claimed)]),
+        Networks::default(),
+    );
     let [changed, reselected] = sweeper.simulate_sweep(&node([FIRST, None, None]).plan());
     assert_eq!([&changed, &reselected].map(servers), [vec![0], vec![]]);
 }

@@ -12,7 +12,8 @@ use crate::egress::desired_state::DesiredState;
 use crate::egress::options::{GatewayOptions, RouteClass};
 use crate::egress::plan::Plan;
 use crate::egress::routing::Exit;
-use crate::netlink::network::{Address, Link, Network, Route};
+use crate::netlink::network::{Address, Link, Network};
+use crate::netlink::route::Route;
 
 /// The index of the link to the LAN.
 pub const UPLINK: u32 = 2;
@@ -86,6 +87,7 @@ impl Node {
             destination: cidr("0.0.0.0/0"),
             gateway: Some(ip("10.88.0.1")),
             link: UPLINK,
+            is_backup: false,
         };
         let network = Network {
             links: BTreeMap::new(),
@@ -134,6 +136,7 @@ impl Node {
                 destination: network.trunc(),
                 gateway: None,
                 link: index,
+                is_backup: false,
             });
         }
     }
@@ -207,12 +210,10 @@ impl Node {
     }
 
     pub fn plan(&self) -> Plan<'_> {
-        Plan::new(
-            "here",
-            &self.options,
-            &self.desired,
-            &self.network,
-            self.exits.clone(),
-        )
+        let exits = self.exits.clone();
+        Plan {
+            tunnel_mtu: Some(1450),
+            ..Plan::new("here", &self.options, &self.desired, &self.network, exits)
+        }
     }
 }

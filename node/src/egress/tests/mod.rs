@@ -8,4 +8,5 @@ mod floating;
 mod gateways;
 mod plan;
 mod ruleset;
+mod scopes;
 mod status;

@@ -2,7 +2,8 @@
 
 use super::fixture::{Node, UPLINK, cidr, ip};
 use crate::egress::plan::Verdict;
-use crate::netlink::network::{Address, Route};
+use crate::netlink::network::Address;
+use crate::netlink::route::Route;
 
 #[test]
 fn the_verdict_on_a_pod_follows_from_its_egress() {
@@ -210,6 +211,8 @@ fn an_unnumbered_link_is_an_uplink_by_its_routes() {
             destination: cidr(destination),
             gateway: gateway.map(ip),
             link: 9,
+            // The fence covers even a route that the kernel does not use.
+            is_backup: true,
         };
         node.network.main_routes.push(route);
         assert_eq!(

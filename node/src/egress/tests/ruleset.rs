@@ -13,7 +13,7 @@ use crate::netlink::nft::Table;
 fn assert_golden(name: &str, node: &Node) {
     let plan = node.plan();
     let tables = [
-        plan.build_inet_table(Some(1450)),
+        plan.build_inet_table(),
         plan.build_tunnel_table(),
         plan.build_fence_checks(),
     ];
@@ -95,7 +95,7 @@ fn more_pods_with_the_same_destinations_add_no_chain_on_their_egress_node() {
             );
         }
         node.plan()
-            .build_inet_table(Some(1450))
+            .build_inet_table()
             .to_string()
             .lines()
             .filter(|line| line.starts_with("  chain "))
@@ -125,7 +125,7 @@ fn golden_rules_of_the_lease() {
 #[test]
 fn the_rules_for_egress_ips_come_and_go_with_them() {
     let looks_up_held_ips = |node: &Node| {
-        let listing = node.plan().build_inet_table(Some(1450)).to_string();
+        let listing = node.plan().build_inet_table().to_string();
         let chains = listing.split_once("  chain ").expect("sets come first").1;
         ["held4", "held6"].map(|set| chains.contains(set))
     };

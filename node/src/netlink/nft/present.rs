@@ -13,7 +13,7 @@ use netlink_packet_netfilter::nftables::{
 use super::encoding;
 use super::rule::{Rule, family_set_name};
 use super::table::{Elements, Hook, TableId, Value};
-use crate::netlink::ip::{Family, from_octets};
+use crate::netlink::ip::{Family, Networks, from_octets, list_networks_before};
 use crate::netlink::socket::{Attributes, Netlink, Requests, ignore_not_found};
 
 const NFTA_CHAIN_TABLE: u16 = 1;
@@ -126,6 +126,19 @@ impl KernelTable {
             .flatten()
             .flatten();
         elements.filter_map(|(key, value)| Some((from_octets(key)?, value)))
+    }
+
+    /// The addresses in an interval set.
+    pub fn read_networks(&self, set: &str) -> Networks {
+        let mut networks = Vec::new();
+        let mut bounds = self.set_elements(set).peekable();
+        while let Some((first, value)) = bounds.next() {
+            if *value != Value::End {
+                let end = bounds.peek().map(|(end, _)| *end);
+                networks.extend(list_networks_before(first, end));
+            }
+        }
+        networks.into_iter().collect()
     }
 
     pub fn has_set(&self, name: &str) -> bool {

@@ -1,0 +1,139 @@
+//! Finds the scopes whose nftables rules the kernel refuses, and writes all others. No clock and no
+//! I/O.
+//!
+//! A transaction fails as a whole, and its error names no scope: a module is missing, or the rules
+//! are too large. But a failed one changes nothing, so trials are harmless.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::{Duration, Instant};
+
+use tracing::debug;
+
+use super::faults::Scope;
+
+/// How long a scope stays closed, unless its rules change.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The scopes that need rules, each with a digest of those.
+pub type Digests = BTreeMap<Scope, u64>;
+
+struct Refusal {
+    why: String,
+    digest: u64,
+    retry_at: Instant,
+}
+
+/// How a scope's rules compare with the kernel's. The first is the likeliest to be refused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Change {
+    Added,
+    Modified,
+    None,
+}
+
+pub struct ClosedScopes {
+    closed: BTreeMap<Scope, Refusal>,
+    written: Digests,
+}
+
+impl ClosedScopes {
+    /// `inherited` has the scopes that the previous agent has written.
+    pub fn new(inherited: impl Iterator<Item = Scope>) -> ClosedScopes {
+        ClosedScopes {
+            closed: BTreeMap::new(),
+            written: inherited.map(|scope| (scope, 0)).collect(),
+        }
+    }
+
+    /// Each closed scope, with the kernel's error.
+    pub fn list(&self) -> impl Iterator<Item = (Scope, &str)> {
+        let closed = self.closed.iter();
+        closed.map(|(scope, refusal)| (*scope, refusal.why.as_str()))
+    }
+
+    pub fn retain(&mut self, is_needed: impl Fn(Scope) -> bool) {
+        self.closed.retain(|scope, _| is_needed(*scope));
+    }
+
+    /// Writes as many of the `wanted` scopes as the kernel takes. `write` commits the tables, with
+    /// rules that drop in place of the scopes that it is given.
+    ///
+    /// It fails only if the kernel refuses the tables even with every scope closed.
+    pub fn write_scopes(
+        &mut self,
+        wanted: &Digests,
+        now: Instant,
+        mut write: impl FnMut(&BTreeSet<Scope>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let known: BTreeSet<Scope> = self.closed.keys().copied().collect();
+
+        // The first failure may be a race with another writer, for which nothing must close.
+        let mut closed = match write(&known).or_else(|_| write(&known)) {
+            Ok(()) => known,
+            Err(error) => self.close_suspects(wanted, known, error, &mut write)?,
+        };
+
+        // Each has a transaction of its own, so an error is that scope's.
+        for (&scope, &digest) in wanted {
+            let is_due = self
+                .closed
+                .get(&scope)
+                .is_none_or(|refusal| refusal.digest != digest || now >= refusal.retry_at);
+            if !is_due || !closed.remove(&scope) {
+                continue;
+            }
+
+            self.closed.remove(&scope);
+            if let Err(error) = write(&closed) {
+                closed.insert(scope);
+                let refusal = Refusal {
+                    why: error.to_string(),
+                    digest,
+                    retry_at: now + RETRY_INTERVAL,
+                };
+                self.closed.insert(scope, refusal);
+            }
+        }
+
+        self.written.clone_from(wanted);
+        self.written.retain(|scope, _| !closed.contains(scope));
+        Ok(())
+    }
+
+    /// Closes more and more scopes until the kernel takes the tables, and returns those. A scope
+    /// that passes traffic with the rules that it has is the last to close.
+    fn close_suspects(
+        &self,
+        wanted: &Digests,
+        mut closed: BTreeSet<Scope>,
+        mut error: io::Error,
+        write: &mut impl FnMut(&BTreeSet<Scope>) -> io::Result<()>,
+    ) -> io::Result<BTreeSet<Scope>> {
+        for change in [Change::Added, Change::Modified, Change::None] {
+            let before = closed.len();
+            let suspects = wanted
+                .iter()
+                .filter(|(scope, digest)| self.find_change(**scope, **digest) == change);
+            closed.extend(suspects.map(|(scope, _)| *scope));
+            if closed.len() == before {
+                continue;
+            }
+
+            debug!(%error, ?closed, "the kernel refuses the rules; closing scopes");
+            match write(&closed) {
+                Ok(()) => return Ok(closed),
+                Err(next) => error = next,
+            }
+        }
+        Err(error)
+    }
+
+    fn find_change(&self, scope: Scope, digest: u64) -> Change {
+        match self.written.get(&scope) {
+            None => Change::Added,
+            Some(written) if *written != digest => Change::Modified,
+            Some(_) => Change::None,
+        }
+    }
+}
