@@ -176,7 +176,7 @@ fn node(name: &str) -> Value {
     json!({
         "metadata": {"name": name, "labels": {"kubernetes.io/os": "linux", "rack": "1"}},
         "spec": {"unschedulable": false, "taints": []},
-        "status": {"nodeInfo": {"kernelVersion": "6.1.0-28-amd64", "containerRuntimeVersion": "containerd://2.0.4"}},
+        "status": {"nodeInfo": {"kernelVersion": "6.1.0-28-amd64", "containerRuntimeVersion": "containerd://2.0.4", "osImage": "Debian GNU/Linux 12"}},
     })
 }
 
@@ -392,12 +392,25 @@ fn a_cni_that_bypasses_netfilter_fails_the_gateway() {
             "bpf.hostLegacyRouting=true",
         ],
     );
-    let felix = json!([{"metadata": {"name": "default"}, "spec": {"bpfEnabled": true}}]);
-    Cluster::new().with("felixconfigurations", felix).expect(
-        "--egress-gateway",
-        1,
-        &["fail    CNI: Calico"],
-    );
+    for (name, selector, is_read) in [
+        ("default", None, true),
+        ("node.a", None, true),
+        ("workers", Some("has(rack)"), true),
+        ("workers", None, false),
+    ] {
+        let spec = json!({"bpfEnabled": true, "nodeSelector": selector});
+        let felix = json!([{"metadata": {"name": name}, "spec": spec}]);
+        let texts = if is_read {
+            &["fail    CNI: Calico"][..]
+        } else {
+            &[]
+        };
+        Cluster::new().with("felixconfigurations", felix).expect(
+            "--egress-gateway",
+            is_read.into(),
+            texts,
+        );
+    }
 
     let answer = cilium.run("--helm -o json", |_| ()).expect(0).json();
     let item = answer["items"]
@@ -525,6 +538,18 @@ fn a_proxy_in_the_environment_is_not_used_for_loopback() {
 }
 
 #[test]
+fn talos_is_told_to_leave_the_pools_out_of_its_node_ips() {
+    let talos = Cluster::new().with_node("/status/nodeInfo/osImage", json!("Talos (v1.13.5)"));
+    let texts = [
+        "warning Node IPs",
+        "a has Talos",
+        "machine.kubelet.nodeIP.validSubnets",
+    ];
+    talos.expect("--egress-gateway", 0, &texts);
+    talos.expect("--ipam", 0, &[]);
+}
+
+#[test]
 fn the_settings_for_each_cni_are_printed() {
     let with_daemon = |name: &str, variables: &[(&str, &str)]| {
         let env: Vec<_> = variables
@@ -555,6 +580,12 @@ fn the_settings_for_each_cni_are_printed() {
             &["warning Calico", six],
         ),
         (pools, 0, &[]),
+        // Canal has Calico's IPPools, and a DaemonSet of its own.
+        (
+            with_daemon("rke2-canal", &[]).with("ippools", json!([pool("192.168.0.0/16")])),
+            0,
+            &[],
+        ),
         (
             with_daemon("kube-router", &[]),
             0,

@@ -133,14 +133,20 @@ fn check_calico(node: Option<&DaemonSet>, configs: &[DynamicObject]) -> Option<B
     const VARIABLE: &str = "FELIX_BPFENABLED";
 
     // Felix reads only these objects, and its environment variable overrides them.
-    let is_read = |name: &str| name == "default" || name.starts_with("node.");
+    let is_read = |config: &&DynamicObject| {
+        let name = config.name_any();
+        let selector = config.data["spec"]["nodeSelector"].as_str();
+        name == "default"
+            || name.starts_with("node.")
+            || selector.is_some_and(|selector| !selector.is_empty())
+    };
     let setting = match node.and_then(|set| read_env_var(set, VARIABLE)) {
         Some(value) => ["true", "1", "yes", "y", "t"]
             .contains(&value.to_lowercase().as_str())
             .then(|| VARIABLE.to_owned()),
         None => configs
             .iter()
-            .filter(|config| is_read(&config.name_any()))
+            .filter(is_read)
             .find(|config| config.data["spec"]["bpfEnabled"] == true)
             .map(|config| format!("FelixConfiguration {}", config.name_any())),
     }?;

@@ -10,7 +10,7 @@ use kube::{Client, ResourceExt};
 use super::bypass::{Bypass, CniSettings};
 use super::check::Check;
 use super::cilium;
-use super::cni_objects::{list_calico_objects, list_daemon_sets, read_env_var};
+use super::cni_objects::{list_daemon_sets, read_env_var};
 use super::finding::Finding;
 
 const ABOUT: &str = "CNI";
@@ -21,8 +21,9 @@ pub async fn check(client: &Client, required: bool) -> Vec<Check> {
     let mut settings = CniSettings::default();
     let read = Box::pin(settings.refresh(client)).await;
     let cilium = read.map(|()| check_cilium_ranges(&settings));
-    let (calico, kube_router) =
-        tokio::join!(check_calico(client, &settings), check_kube_router(client));
+    // Calico's IPPools prove no such DaemonSet: Canal has them too.
+    let calico = Ok(settings.calico_nodes.first().and_then(check_autodetection));
+    let kube_router = check_kube_router(client).await;
 
     // The reader of a finding can tell a tenant's object from the CNI's.
     let bypass = settings.find_bypass(|_| true).map(describe_bypass);
@@ -87,19 +88,10 @@ fn check_cilium_ranges(settings: &CniSettings) -> Option<Finding> {
     )
 }
 
-async fn check_calico(
-    client: &Client,
-    settings: &CniSettings,
-) -> Result<Option<Finding>, RequestError> {
-    let node = settings.calico_nodes.first();
-    let is_installed = node.is_some() || !list_calico_objects(client, "IPPool").await?.is_empty();
-    Ok(check_autodetection(node).filter(|_| is_installed))
-}
-
 /// Every other method may pick an egress IP, since Linux lists the newest IPv6 address first.
-fn check_autodetection(node: Option<&DaemonSet>) -> Option<Finding> {
+fn check_autodetection(node: &DaemonSet) -> Option<Finding> {
     const METHOD: &str = "kubernetes-internal-ip";
-    let variable = |name: &str| read_env_var(node?, name);
+    let variable = |name: &str| read_env_var(node, name);
     let families = [("IP", "V4", "autodetect"), ("IP6", "V6", "none")]
         .into_iter()
         .filter(|(name, _, default)| {
@@ -114,19 +106,15 @@ fn check_autodetection(node: Option<&DaemonSet>) -> Option<Finding> {
             )
         })
         .unzip();
-    let todo = if node.is_some_and(|it| {
-        it.owner_references()
-            .iter()
-            .any(|owner| owner.kind == "Installation")
-    }) {
+
+    let mut owners = node.owner_references().iter();
+    let todo = if owners.any(|owner| owner.kind == "Installation") {
         format!(
             "in the operator's Installation, set {} to {{kubernetes: NodeInternalIP}}",
             fields.join(" and ")
         )
     } else {
-        let namespace = node
-            .and_then(ResourceExt::namespace)
-            .unwrap_or_else(|| "kube-system".to_owned());
+        let namespace = node.namespace().unwrap_or_default();
         format!(
             "kubectl -n {namespace} set env daemonset/calico-node {}",
             variables.join(" ")

@@ -1,4 +1,5 @@
-//! Checks that enough Nodes are schedulable, and their kernel and container runtime versions.
+//! Checks that enough Nodes are schedulable, and their kernel, container runtime and operating
+//! system.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,11 +53,15 @@ pub async fn check(client: &Client, plan: &Plan, is_new: bool) -> Vec<Check> {
         }]
     };
     match list_all(&Api::<Node>::all(client.clone()), summary).await {
-        Ok(nodes) => vec![
-            Check::new(check_scheduling(&nodes, plan), is_new),
-            check_kernels(&nodes, plan),
-            check_runtimes(&nodes, plan),
-        ],
+        Ok(nodes) => {
+            let mut checks = vec![
+                Check::new(check_scheduling(&nodes, plan), is_new),
+                check_kernels(&nodes, plan),
+                check_runtimes(&nodes, plan),
+            ];
+            checks.extend(check_talos(&nodes, plan));
+            checks
+        }
         Err(error) => vec![Check::new(
             Finding::unknown("Nodes", &error.to_string()),
             plan.egress_gateway,
@@ -220,6 +225,25 @@ fn check_runtimes(nodes: &[NodeSummary], plan: &Plan) -> Check {
     } else {
         Finding::passed(about, versions.describe_distinct()).into()
     }
+}
+
+/// Talos keeps the kubelet's `--node-ip` at the lowest address of any link. The Kubernetes API does
+/// not show its configuration, so this stays a warning.
+fn check_talos(nodes: &[NodeSummary], plan: &Plan) -> Option<Check> {
+    let systems = Versions::from_nodes(nodes, |system| &system.os_image);
+    let talos = systems.describe_matching(|image| image.starts_with("Talos"));
+    if talos.is_empty() || !plan.egress_gateway {
+        return None;
+    }
+
+    let found = format!(
+        "Talos may take an egress IP or a floating IP for the Node's own, and {}",
+        join_truncated(&talos)
+    );
+    let todo = "end machine.kubelet.nodeIP.validSubnets and cluster.etcd.advertisedSubnets with \
+                \"!CIDR\" for each ExternalIPPool,\n\
+                after the Nodes' subnet";
+    Some(Check::new(Finding::failed("Node IPs", found, todo), false))
 }
 
 fn upgrade_advice(what: &str) -> String {
