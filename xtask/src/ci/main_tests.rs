@@ -46,6 +46,7 @@ pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
             "restore::an_old_backup",
             "traffic::connections::all_survive_a_drain",
             "traffic::sources::every_pod_leaves_by_every_node",
+            "untidy::every_ip_passes",
         ],
     ),
     (

@@ -16,6 +16,7 @@ pub mod observer;
 pub mod pool;
 pub mod racks;
 pub mod replicas;
+pub mod rollout;
 pub mod route;
 pub mod ticker;
 pub mod uplink;
@@ -29,6 +30,7 @@ use std::time::{Duration, SystemTime};
 
 use holdfast_test_support::{LocalCluster, binary};
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
 use self::agent::Agent;
@@ -252,6 +254,33 @@ impl Lab {
     pub fn reboot(&mut self, node: u8) {
         self.agent(node).power_off();
         self.revive();
+    }
+
+    /// Kills the leader, and starts it again.
+    pub fn replace_leader(&mut self) {
+        let leader = self.replicas.group.leader();
+        self.replicas.kill(leader);
+        self.revive();
+    }
+
+    /// Creates an object of a kind that [`Objects::define_calico_kind`] has defined.
+    pub fn create_calico_object(&self, kind: &str, name: &str, spec: &Value) {
+        let object = json!({
+            "apiVersion": "crd.projectcalico.org/v1",
+            "kind": kind,
+            "metadata": {"name": name},
+            "spec": spec,
+        });
+        let file = format!("{MEMORY}/calico.json");
+        fs::write(&file, object.to_string()).expect("writes");
+
+        let path = format!(
+            "--raw=/apis/crd.projectcalico.org/v1/{}s",
+            kind.to_lowercase()
+        );
+        self.control_plane
+            .kubectl(&["create", &path, "-f", &file])
+            .expect(0);
     }
 
     /// Spares a new Raft cluster the wait for the Lease of the previous one.

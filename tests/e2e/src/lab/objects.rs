@@ -29,6 +29,13 @@ fn namespace(kind: Kind) -> &'static str {
     }
 }
 
+fn list_internal_ips(addresses: &[IpAddr]) -> Value {
+    let addresses = addresses.iter();
+    addresses
+        .map(|address| json!({"type": "InternalIP", "address": address}))
+        .collect()
+}
+
 /// The `appliedTo` that selects Pods by their names.
 pub fn applied_to<P: ToString>(pods: &[P]) -> Value {
     let names: Vec<String> = pods.iter().map(ToString::to_string).collect();
@@ -65,10 +72,7 @@ impl Objects {
     pub fn create_node(&self, number: u8) {
         let host = Host::Node(number);
         let mut node = harness::node(&host.to_string());
-        let addresses = host
-            .addresses()
-            .map(|it| json!({"type": "InternalIP", "address": it}));
-        node["status"]["addresses"] = json!(addresses);
+        node["status"]["addresses"] = list_internal_ips(&host.addresses());
         if number <= 2 {
             let cidrs = [
                 format!("10.24{number}.0.0/16"),
@@ -83,6 +87,16 @@ impl Objects {
     pub fn set_ready(&self, node: u8, status: &str) {
         let name = Host::Node(node).to_string();
         let patch = json!({"status": {"conditions": [harness::ready(status)]}});
+        self.runtime.block_on(
+            self.api
+                .patch_status(Kind::Node, "", &name, "kubelet", &patch),
+        );
+    }
+
+    /// Replaces a Node's `status.addresses`.
+    pub fn report_node_addresses(&self, node: u8, addresses: &[IpAddr]) {
+        let name = Host::Node(node).to_string();
+        let patch = json!({"status": {"addresses": list_internal_ips(addresses)}});
         self.runtime.block_on(
             self.api
                 .patch_status(Kind::Node, "", &name, "kubelet", &patch),
@@ -111,7 +125,14 @@ impl Objects {
             let node = self.get(Kind::Node, &Host::Node(number).to_string());
             if node.is_null() {
                 self.create_node(number);
-            } else if condition(&node, "Ready")["status"] != "True" {
+                continue;
+            }
+
+            let addresses = Host::Node(number).addresses();
+            if node["status"]["addresses"] != list_internal_ips(&addresses) {
+                self.report_node_addresses(number, &addresses);
+            }
+            if condition(&node, "Ready")["status"] != "True" {
                 self.set_ready(number, "True");
             }
         }

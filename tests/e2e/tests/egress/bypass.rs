@@ -7,7 +7,7 @@ use holdfast_e2e::lab::floating::{
     HOMES, create_set, expect_reason, expect_working, read_hosted, start_ordinal,
 };
 use holdfast_e2e::lab::host::Host::{Node, Pod};
-use holdfast_e2e::lab::host::{MAIN, MEMORY};
+use holdfast_e2e::lab::host::MAIN;
 use holdfast_e2e::lab::objects::{condition, denies};
 use holdfast_e2e::lab::route::{Route, expect_sources};
 use holdfast_e2e::lab::wait::until;
@@ -76,18 +76,8 @@ pub fn a_tenant_cannot_fake_one(lab: &mut Lab) {
     // Cilium is checked first, so Calico's verdict shows that the ConfigMap was read and ignored.
     lab.objects
         .define_calico_kind("FelixConfiguration", "felixconfigurations");
-    let felix = json!({
-        "apiVersion": "crd.projectcalico.org/v1",
-        "kind": "FelixConfiguration",
-        "metadata": {"name": "default"},
-        "spec": {"bpfEnabled": true},
-    });
-    let file = format!("{MEMORY}/felix.json");
-    std::fs::write(&file, felix.to_string()).expect("writes");
-    run_kubectl(
-        lab,
-        &format!("create --raw=/apis/crd.projectcalico.org/v1/felixconfigurations -f {file}"),
-    );
+    let spec = json!({"nodeSelector": "has(rack)", "bpfEnabled": true});
+    lab.create_calico_object("FelixConfiguration", "workers", &spec);
     expect_bypass(lab, "switch Calico to its iptables or nftables data plane");
     lab.objects.delete(
         Kind::Definition,

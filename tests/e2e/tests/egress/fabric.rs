@@ -6,7 +6,7 @@ use std::time::Duration;
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::host::Host::{self, Neighbour, Node, Outside, Pod, Router};
-use holdfast_e2e::lab::host::{Dual, MAIN, MANY, SECOND, SELECTED, V4, V6, ip};
+use holdfast_e2e::lab::host::{Dual, MAIN, SECOND, SELECTED, V4, V6, ip};
 use holdfast_e2e::lab::objects::condition;
 use holdfast_e2e::lab::route::{Route, expect_sources, expect_usual_sources};
 use holdfast_e2e::lab::ticker::Ticker;
@@ -260,44 +260,4 @@ pub fn ready_is_false_while_a_missing_agent_strands_its_pods(lab: &mut Lab) {
     );
     lab.revive();
     expect_ready(lab, "main", "True");
-}
-
-pub fn calicos_pools_are_exempt_unless_they_are_disabled_and_empty(lab: &mut Lab) {
-    lab.main_egress_on(2);
-    lab.objects.create_pod("foreign", MANY, &[ip("172.20.0.7")]);
-    assert!(
-        lab.objects
-            .expect_fault("main", "UnknownPodRange")
-            .contains("172.20.0.7")
-    );
-
-    lab.objects.define_calico_kind("IPPool", "ippools");
-    let file = tempfile::NamedTempFile::new().expect("a file");
-    for (name, cidr, disabled) in [
-        ("outside", "203.0.113.0/24", true),
-        ("new", "172.21.0.0/16", false),
-        ("old", "172.20.0.0/16", true),
-    ] {
-        let pool = json!({
-            "apiVersion": "crd.projectcalico.org/v1",
-            "kind": "IPPool",
-            "metadata": {"name": name},
-            "spec": {"cidr": cidr, "disabled": disabled},
-        });
-        std::fs::write(&file, pool.to_string()).expect("writes");
-        lab.control_plane
-            .kubectl(&[
-                "create",
-                "--raw=/apis/crd.projectcalico.org/v1/ippools",
-                "-f",
-                &file.path().to_string_lossy(),
-            ])
-            .expect(0);
-    }
-
-    lab.objects.expect_no_fault("main");
-    Node(2).shell("nft get element inet holdfast internal4 { 172.21.0.9 }");
-    expect_sources(&SELECTED, MAIN);
-    lab.objects
-        .delete(Kind::Definition, "ippools.crd.projectcalico.org");
 }

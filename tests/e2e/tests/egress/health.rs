@@ -12,9 +12,7 @@ use holdfast_e2e::lab::route::{Connection, Route, expect_sources};
 use holdfast_e2e::lab::wait::until;
 use serde_json::json;
 
-/// An agent whose egress IP has no carrier also withdraws after two seconds. The condition then
-/// only counts its Node.
-const NO_CARRIER: &[&str] = &["carrier", "NoAgent"];
+const NO_CARRIER: &[&str] = &["carrier"];
 
 /// Something that keeps a Node from serving a pool.
 struct Fault {

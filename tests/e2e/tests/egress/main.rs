@@ -35,14 +35,17 @@ mod operation;
 mod outages;
 mod parties;
 mod paths;
+mod pod_ranges;
 mod ports;
 mod restore;
 mod routers;
 mod scale;
+mod scopes;
 mod selection;
 mod sources;
 mod steering;
 mod transactions;
+mod untidy;
 mod user_namespaces;
 mod witnesses;
 
@@ -104,6 +107,7 @@ const TRAFFIC: &[Case<Lab>] = &[
     case!(explain::the_list_and_the_status_count_the_selected_pods),
     case!(transactions::a_node_whose_state_does_not_change_commits_none),
     case!(transactions::pod_churn_does_not_starve_iptables_save),
+    case!(transactions::a_rollout_of_floating_ips_leaves_other_nodes_gaps),
     case!(neighbours::their_marks_change_nothing_and_their_damage_is_repaired),
     case!(bgp::a_policy_announces_both_families_and_a_wrong_password_is_shown),
     case!(bgp::a_power_cut_costs_little_more_than_on_l2),
@@ -180,7 +184,6 @@ const SITES: &[Case<Lab>] = &[
     case!(fabric::a_new_pod_gets_no_port_of_a_deleted_one),
     case!(fabric::a_vip_moves_under_a_download_and_a_drain_does_not_take_it),
     case!(fabric::ready_is_false_while_a_missing_agent_strands_its_pods),
-    case!(fabric::calicos_pools_are_exempt_unless_they_are_disabled_and_empty),
     case!(chaos::traffic_and_status_survive_random_faults),
 ];
 
@@ -215,6 +218,19 @@ const FLOATING: &[Case<Lab>] = &[
     case!(floating::it_opens_no_port_of_a_node_nor_of_the_next_pod),
 ];
 
+const SCOPES: &[Case<Lab>] = &[
+    case!(scopes::an_ip_whose_rules_are_refused_fails_alone_and_moves_once),
+    case!(scopes::a_pods_node_that_refuses_the_rules_drops_only_that_egress),
+    case!(scopes::without_a_tunnel_a_node_keeps_its_floating_ip_and_leaks_nothing),
+    case!(scopes::a_node_that_takes_an_ip_for_its_own_is_told_and_passes_it_on_slowly),
+    case!(scopes::a_floating_ip_that_its_node_takes_works_with_a_warning),
+    case!(pod_ranges::only_one_with_pods_is_exempt),
+    case!(pod_ranges::a_flow_follows_its_server_into_the_cluster_and_out_of_it),
+    case!(pod_ranges::the_first_pod_of_one_does_not_leave_with_its_nodes_ip),
+];
+
+const UNTIDY: &[Case<Lab>] = &[case!(untidy::every_ip_passes_what_a_plain_snat_passes)];
+
 /// These bound the time of a move, with all the agents' work. Beside another suite on two cores, a
 /// data plane waits four times as long for a core as it runs.
 const TIMED: &[Case<Lab>] = &[
@@ -231,9 +247,11 @@ const IN_USER_NAMESPACES: &[Case<user_namespaces::Rootless>] = &[
 
 fn main() -> ExitCode {
     lan::main(vec![
+        Suite::new("generated", UNTIDY),
         Suite::new("traffic", TRAFFIC),
         Suite::new("failover", FAILOVER),
         Suite::new("networks", NETWORKS),
+        Suite::new("errors", SCOPES),
         // A fourth lab beside those would starve all of them on two cores.
         Suite::new("sites", SITES).alone(),
         Suite::new("one_to_one", FLOATING).alone(),

@@ -1,17 +1,21 @@
 //! The agent alongside programs that use nftables heavily.
 
-use std::fmt::Write;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::flows::Flows;
-use holdfast_e2e::lab::host::Host::{Node, Outside, Pod};
-use holdfast_e2e::lab::host::{MAIN, MANY, MEMORY, NODES, SECOND, SELECTED, V4, of_many};
-use holdfast_e2e::lab::nftables::{generation, hold_commit_mutex};
+use holdfast_e2e::lab::host::Host::{Outside, Pod};
+use holdfast_e2e::lab::host::{MAIN, MANY, NODES, SECOND, SELECTED, V4, of_many};
+use holdfast_e2e::lab::nftables::{
+    add_services, generation, hold_commit_mutex, time_iptables_save,
+};
+use holdfast_e2e::lab::rollout::Rollout;
 use holdfast_e2e::lab::route::{Route, expect_sources};
 use holdfast_e2e::lab::wait::until;
 use holdfast_e2e::lab::{LEASE, Lab};
+
+const SERVICES: usize = 5_000;
 
 /// Waits until the transactions of the last change are over, and returns the generation of each
 /// Node.
@@ -72,7 +76,6 @@ pub fn a_node_whose_state_does_not_change_commits_none(lab: &mut Lab) {
 
 /// iptables-nft restarts its dump whenever the generation changes.
 pub fn pod_churn_does_not_starve_iptables_save(lab: &mut Lab) {
-    const SERVICES: usize = 5_000;
     const PODS: u32 = 20;
     let names: Vec<String> = (0..PODS).map(|number| format!("churn-{number}")).collect();
     lab.objects.create_egress(
@@ -82,25 +85,8 @@ pub fn pod_churn_does_not_starve_iptables_save(lab: &mut Lab) {
     );
     lab.replicas.move_to("main", &MAIN, 2);
     expect_sources(&[Pod(2, 'a')], MAIN);
-    let file = format!("{MEMORY}/services");
-    std::fs::write(&file, rules_of_kube_proxy(SERVICES)).expect("writes");
-    lab.change(
-        Node(2),
-        &format!("timeout 60 iptables-nft-restore < {file}"),
-        "nft delete table ip nat",
-    );
-    let save = || {
-        let began = Instant::now();
-        let saved =
-            Node(2).shell("timeout 70 iptables-nft-save -t nat | grep -c '^:KUBE-SVC-' || true");
-        assert_eq!(
-            saved.trim(),
-            SERVICES.to_string(),
-            "iptables-save has not ended in {:?}",
-            began.elapsed()
-        );
-        began.elapsed()
-    };
+    add_services(lab, 2, SERVICES);
+    let save = || time_iptables_save(2, SERVICES);
     let alone = save();
 
     let flows = Flows::to_partner(&[Pod(2, 'a')]);
@@ -124,6 +110,7 @@ pub fn pod_churn_does_not_starve_iptables_save(lab: &mut Lab) {
         }
         saves.join().expect("iptables-save ends")
     });
+    assert!(beside.iter().all(|took| took.as_secs() < 70), "{beside:?}");
     let created = created.into_inner();
     println!(
         "iptables-save took {alone:.1?} alone, and {beside:.1?} while {created} Pods came and went"
@@ -132,37 +119,35 @@ pub fn pod_churn_does_not_starve_iptables_save(lab: &mut Lab) {
     flows.expect_no_loss();
 }
 
-/// The table `nat` of kube-proxy in iptables mode, for Services with three endpoints each.
-fn rules_of_kube_proxy(services: usize) -> String {
-    let mut chains = "*nat\n:KUBE-SERVICES - [0:0]\n:KUBE-MARK-MASQ - [0:0]\n".to_owned();
-    let mut rules = String::new();
-    let mut add = |chain: &str, text: &str| {
-        writeln!(chains, ":{chain} - [0:0]").and(writeln!(rules, "{text}"))
-    };
-    for number in 0..services {
-        let service = format!("KUBE-SVC-{number}");
-        let host = format!("{}.{}", number / 250, number % 250);
-        let comment = format!("-m comment --comment default/service-{number}");
-        let rule = format!(
-            "-A KUBE-SERVICES -d 10.97.{host}/32 -p tcp {comment} -m tcp --dport 80 -j {service}"
-        );
-        add(&service, &rule).expect("writing to a string cannot fail");
-        for third in 1..=3 {
-            let endpoint = format!("KUBE-SEP-{number}-{third}");
-            let address = format!("10.{third}.{host}");
-            let three = [
-                format!(
-                    "-A {service} {comment} -m statistic --mode random --probability 0.3 -j {endpoint}"
-                ),
-                format!("-A {endpoint} -s {address}/32 {comment} -j KUBE-MARK-MASQ"),
-                format!(
-                    "-A {endpoint} -p tcp {comment} -m tcp -j DNAT --to-destination {address}:80"
-                ),
-            ];
-            add(&endpoint, &three.join("\n")).expect("writing to a string cannot fail");
-        }
-    }
-    chains + &rules + "COMMIT\n"
+/// The Pods are on node2, so its own changes are not batched.
+pub fn a_rollout_of_floating_ips_leaves_other_nodes_gaps(lab: &mut Lab) {
+    const PODS: u32 = 40;
+    let rollout = Rollout::start(lab, PODS);
+    add_services(lab, 3, SERVICES);
+    let before = settled_generations(lab);
+
+    let save = std::thread::scope(|scope| {
+        let save = scope.spawn(|| {
+            until(
+                "the rollout has begun",
+                || generation(3),
+                |now| *now > before[2],
+            );
+            time_iptables_save(3, SERVICES)
+        });
+        rollout.replace_pods(lab);
+        save.join().expect("iptables-save ends")
+    });
+    until(
+        "node3 has the last Pod",
+        || rollout.is_mapped_on(3),
+        |is_mapped| *is_mapped,
+    );
+
+    let [own, bystander] = [2, 3].map(|node| generation(node) - before[usize::from(node - 1)]);
+    println!("{own} and {bystander} transactions; iptables-save took {save:.1?}");
+    assert!(own >= PODS && bystander <= PODS / 2);
+    assert!(save < Duration::from_secs(15));
 }
 
 pub fn a_long_foreign_one_loses_no_packet(lab: &mut Lab) {
