@@ -61,10 +61,14 @@ pub const fn of_many(number: u32) -> IpAddr {
     ))
 }
 
-/// Whether an address lies in the part of the LAN that is kept for ExternalIPPools.
+/// Whether an address lies in the part of the LAN, or of the second network, that is kept for
+/// ExternalIPPools.
 pub fn is_of_pools(address: IpAddr) -> bool {
     match address {
-        IpAddr::V4(four) => matches!(four.octets(), [10, 88, 200..=207, _]),
+        IpAddr::V4(four) => matches!(
+            four.octets(),
+            [10, 88, 200..=207, _] | [172, 29, 0, 10..=19]
+        ),
         IpAddr::V6(six) => matches!(six.segments(), [0xfd88, 0, 0, 0, 0, 0, 0xe, _]),
     }
 }
