@@ -16,6 +16,9 @@ use crate::damping::Damping;
 const WAIT_MIN: Duration = Duration::from_secs(2);
 /// How long a Node is avoided after the last sign of its failure.
 const AVOIDANCE: Duration = Duration::from_mins(5);
+/// A pool that has had no failure for this long has found a Node that works.
+const RECOVERY: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_hours(1);
 
 /// The reason why an IP fails, by its pool and its Node.
 pub type Failures = BTreeMap<(Name, Name), String>;
@@ -25,6 +28,8 @@ pub struct FailedIps {
     failing_since: BTreeMap<(Name, Name), Instant>,
     /// The reason why each Node is avoided for a pool, and until when.
     avoided: BTreeMap<(Name, Name), (String, Instant)>,
+    /// The first and the last failure of each pool since its last recovery.
+    outages: BTreeMap<Name, (Instant, Instant)>,
     damping: Damping,
 }
 
@@ -33,12 +38,18 @@ impl FailedIps {
         self.failing_since
             .retain(|key, _| failures.contains_key(key));
         self.avoided.retain(|_, (_, until)| now < *until);
+        self.outages.retain(|_, (_, last)| now < *last + RECOVERY);
 
         for (key, why) in failures {
+            let (pool, node) = &key;
             let since = *self.failing_since.entry(key.clone()).or_insert(now);
+            let (first, last) = self.outages.entry(pool.clone()).or_insert((since, now));
+            *last = now;
+
             if !self.avoided.contains_key(&key) {
-                let (pool, node) = &key;
-                if now < since + self.damping.wait_for(pool, now).max(WAIT_MIN) {
+                // Each Node gets as long as all before it together.
+                let backoff = (since - *first).clamp(WAIT_MIN, WAIT_MAX);
+                if now < since + self.damping.wait_for(pool, now).max(backoff) {
                     continue;
                 }
 
@@ -67,27 +78,34 @@ impl FailedIps {
 }
 
 #[test]
-fn an_ip_that_fails_everywhere_tries_each_node_once_and_then_rests() {
-    let pool = Name::from("p");
-    let nodes = ["a", "b", "c"].map(Name::from);
-    let start = Instant::now();
-    let mut failed = FailedIps::default();
-    let mut host = &nodes[0];
+fn an_ip_that_fails_everywhere_moves_ever_more_rarely() {
+    for count in [2, 3, 5, 50] {
+        let pool = Name::from("p");
+        let nodes: Vec<Name> = (0..count)
+            .map(|number| format!("n{number}").into())
+            .collect();
+        let start = Instant::now();
+        let mut failed = FailedIps::default();
+        let mut host = &nodes[0];
 
-    let mut moves = Vec::new();
-    for second in 0..310 {
-        let failures = [((pool.clone(), host.clone()), "refused".to_owned())];
-        failed.update(failures.into(), start + Duration::from_secs(second));
+        let mut moves = Vec::new();
+        for second in 0..6 * 3_600 {
+            let failures = [((pool.clone(), host.clone()), "refused".to_owned())];
+            failed.update(failures.into(), start + Duration::from_secs(second));
 
-        let is_avoided = |node: &Name| failed.find_reason_to_avoid(&pool, node).is_some();
-        if is_avoided(host)
-            && let Some(next) = nodes.iter().find(|node| !is_avoided(node))
-        {
-            host = next;
-            moves.push((second, next.as_str()));
+            let is_avoided = |node: &Name| failed.find_reason_to_avoid(&pool, node).is_some();
+            if is_avoided(host)
+                && let Some(next) = nodes.iter().find(|node| !is_avoided(node))
+            {
+                host = next;
+                moves.push(second);
+            }
         }
+
+        let (early, late) = moves.split_at(moves.partition_point(|second| *second < 3_600));
+        assert!(early[0] == 2 && early.len() <= 9, "{count}: {moves:?}");
+        assert!((4..=6).contains(&late.len()), "{count}: {moves:?}");
     }
-    assert_eq!(moves, [(2, "b"), (19, "c"), (302, "a")]);
 }
 
 #[test]

@@ -38,8 +38,10 @@ pub struct Backlog {
     map_changes: Option<(Instant, u32)>,
     awaits_pods: bool,
     lingers_until: Option<Instant>,
-    /// The first and the last transaction since the last gap.
-    burst: Option<(Instant, Instant)>,
+    /// Whether only such changes were applied last.
+    has_applied_only_map: bool,
+    /// Since the last gap: the first transaction for more than those, and the last of all.
+    burst: Option<(Option<Instant>, Instant)>,
     /// The index of the next gap in [`GAPS`].
     gap: usize,
 }
@@ -126,12 +128,13 @@ impl Backlog {
             Some(queued_at) if !self.has_pod_changes => {
                 wanted.max(gap_end.min(queued_at + GAPS[self.gap]))
             }
-            _ if wanted >= first + BURST_MAX => wanted.max(gap_end),
+            _ if first.is_some_and(|first| wanted >= first + BURST_MAX) => wanted.max(gap_end),
             _ => wanted,
         })
     }
 
     pub fn apply(&mut self, desired: &mut DesiredState, now: Instant) {
+        self.has_applied_only_map = !self.orders.is_empty() && !self.has_pod_changes;
         self.orders
             .drain(..)
             .for_each(|order| desired.apply_order(order));
@@ -144,11 +147,8 @@ impl Backlog {
 
     pub fn record_transaction(&mut self, now: Instant) {
         let quiet = self.burst.map_or(Duration::MAX, |(_, last)| now - last);
-        let first = self
-            .burst
-            .filter(|_| quiet < GAPS[self.gap])
-            .map_or(now, |(first, _)| first);
-        if first == now {
+        let burst = self.burst.filter(|_| quiet < GAPS[self.gap]);
+        if burst.is_none() {
             let has_waited = quiet < GAPS[self.gap] + Duration::from_secs(1);
             self.gap = if has_waited {
                 (self.gap + 1) % GAPS.len()
@@ -156,7 +156,10 @@ impl Backlog {
                 0
             };
         }
-        self.burst = Some((first, now));
+
+        let is_for_map = std::mem::take(&mut self.has_applied_only_map);
+        let first = burst.and_then(|(first, _)| first);
+        self.burst = Some((first.or((!is_for_map).then_some(now)), now));
     }
 }
 
@@ -301,6 +304,23 @@ mod tests {
             })
         });
         assert!(in_churn.ends_with(&[49, 60]), "{in_churn:?}");
+    }
+
+    #[test]
+    fn a_single_pod_waits_for_no_rollout() {
+        for start in 0..250 {
+            let times = list_times(300, |tenth| {
+                Some(if [start, start + 5].contains(&tenth) {
+                    route(tenth % 200, true)
+                } else {
+                    map(1, "")
+                })
+            });
+            assert!(
+                times.contains(&start) && times.contains(&(start + 5)),
+                "{start}: {times:?}"
+            );
+        }
     }
 
     #[test]

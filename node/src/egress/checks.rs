@@ -221,6 +221,28 @@ impl Plan<'_> {
             .list_ips()
             .map(|(address, why)| (address.to_string(), why.to_owned()))
             .collect();
+
+        // A static IP has no pool, whose check would report this.
+        let guests = self
+            .orders
+            .routes
+            .values()
+            .filter(|route| route.node != node);
+        let sources: BTreeSet<&str> = guests
+            .flat_map(|route| {
+                let others = route.by_destination.iter().map(|path| path.source.as_str());
+                others.chain([route.source.as_str()])
+            })
+            .collect();
+        for (address, assignment) in &self.orders.assignments {
+            if assignment.epoch == 0
+                && sources.contains(assignment.address.as_str())
+                && let Err(fault) = check_tunnel(Family::from_address(*address), settings)
+            {
+                let entry = scoped.ips.entry(address.to_string());
+                entry.or_insert_with(|| fault.to_string());
+            }
+        }
         scoped
     }
 
@@ -380,8 +402,7 @@ impl Plan<'_> {
         let routes = network
             .used_routes()
             .filter(|route| Family::from_address(route.destination.addr()) == family);
-        let routes =
-            routes.filter(|route| route.gateway.is_some() || route.destination.prefix_len() == 0);
+        let routes = routes.filter(|route| route.gateway.is_some() || route.is_default());
         let links: BTreeSet<_> = routes
             .filter(|route| leaves_cluster(route, &self.internal))
             .map(|route| route.link)
@@ -444,10 +465,9 @@ impl Plan<'_> {
             });
         }
         check_forwarding(family, settings)?;
-        let defaults = self
-            .network
-            .used_routes()
-            .filter(|route| route.destination == family.default_route());
+        let defaults = self.network.used_routes().filter(|route| {
+            route.is_default() && Family::from_address(route.destination.addr()) == family
+        });
         let is_second = defaults.map(|route| route.link != link).min() == Some(true);
         // The IP is added as a /32, so with 2 only a Node IP can put the asker into its subnet.
         let ignores_arp = match of_link(name, "arp_ignore").max(of_link("all", "arp_ignore")) {

@@ -14,6 +14,8 @@ use super::faults::Scope;
 
 /// How long a scope stays closed, unless its rules change.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The most scopes that are tried as the only cause of a refusal. Each trial builds all tables.
+const SINGLE_TRIALS_MAX: usize = 32;
 
 /// The scopes that need rules, each with a digest of those.
 pub type Digests = BTreeMap<Scope, u64>;
@@ -110,6 +112,20 @@ impl ClosedScopes {
         mut error: io::Error,
         write: &mut impl FnMut(&BTreeSet<Scope>) -> io::Result<()>,
     ) -> io::Result<BTreeSet<Scope>> {
+        // After a restart every scope looks changed, although most pass traffic.
+        let changed: BTreeSet<(Change, Scope)> = wanted
+            .iter()
+            .map(|(scope, digest)| (self.find_change(*scope, *digest), *scope))
+            .filter(|(change, scope)| *change != Change::None && !closed.contains(scope))
+            .collect();
+        for (_, scope) in changed.into_iter().take(SINGLE_TRIALS_MAX) {
+            closed.insert(scope);
+            if write(&closed).is_ok() {
+                return Ok(closed);
+            }
+            closed.remove(&scope);
+        }
+
         for change in [Change::Added, Change::Modified, Change::None] {
             let before = closed.len();
             let suspects = wanted

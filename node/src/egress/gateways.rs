@@ -122,7 +122,7 @@ impl Gateways {
             .network
             .main_routes
             .iter()
-            .filter(|route| is_default(route));
+            .filter(|route| route.is_default());
         self.had_default
             .extend(defaults.map(|route| Family::from_address(route.destination.addr())));
 
@@ -318,7 +318,7 @@ fn find_way_out(plan: &Plan, pool: &Pool, had_default: &BTreeSet<Family>) -> Opt
 
     let family = Family::from_address(address);
     let mut routes = list_widest_routes_out(plan, family);
-    routes.retain(|route| is_default(route) || !had_default.contains(&family));
+    routes.retain(|route| route.is_default() || !had_default.contains(&family));
     if routes.is_empty() {
         return Some(WayOut::Missing(family));
     }
@@ -340,7 +340,7 @@ fn list_widest_routes_out<'a>(plan: &Plan<'a>, family: Family) -> Vec<&'a Route>
         let is_remote_network =
             route.gateway.is_some() && destination.prefix_len() < destination.max_prefix_len();
         Family::from_address(destination.addr()) == family
-            && (is_default(route) || (is_remote_network && leaves_cluster(route, &plan.internal)))
+            && (route.is_default() || (is_remote_network && leaves_cluster(route, &plan.internal)))
     });
 
     let shortest = routes
@@ -351,9 +351,4 @@ fn list_widest_routes_out<'a>(plan: &Plan<'a>, family: Family) -> Vec<&'a Route>
         .filter(|route| Some(route.destination.prefix_len()) == shortest)
         .take(ROUTES_MAX)
         .collect()
-}
-
-/// VPNs split the default route in two, and IPv6 may have `2000::/3` instead.
-fn is_default(route: &Route) -> bool {
-    route.destination.prefix_len() <= 3
 }

@@ -203,9 +203,12 @@ fn find_main_uplink(
             .node_addresses()
             .find(|address| address.network.addr() == *ip)
     })?;
-    let default = network
-        .used_routes()
-        .find(|route| route.destination.prefix_len() == 0);
+    // A VPN's halves of the default route do not lead to the LAN.
+    let defaults = network
+        .main_routes
+        .iter()
+        .filter(|route| route.destination.prefix_len() == 0);
+    let default = defaults.min_by_key(|route| route.is_backup);
     if is_virtual(network.links.get(&own.link)?) {
         default.map(|route| route.link)
     } else {

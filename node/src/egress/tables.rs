@@ -9,6 +9,7 @@ use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 use tracing::warn;
 
 use super::checks::read_sysctl;
+use super::faults::Faults;
 use super::fence;
 use super::plan::Plan;
 use super::ruleset::{self, BRIDGE, INET, SelectedTraffic, TUNNEL};
@@ -134,6 +135,7 @@ pub fn can_filter_bridges(netlink: &Netlink) -> bool {
 pub fn end_floating_mappings(
     netlink: &Netlink,
     mut ended: Vec<(IpAddr, IpAddr)>,
+    faults: &mut Faults,
 ) -> io::Result<()> {
     if !ended.is_empty() {
         let present = KernelTable::read(netlink, INET)?;
@@ -158,7 +160,13 @@ pub fn end_floating_mappings(
             [connection.original_destination.ip(), connection.source.ip()].contains(address)
         })
     };
-    conntrack::Entry::remove_all(netlink, &conntrack::Entry::list(netlink, is_ended)?)
+    let removal = conntrack::Entry::list(netlink, is_ended)
+        .and_then(|entries| conntrack::Entry::remove_all(netlink, &entries));
+    faults.tolerate(
+        "cannot remove the connections of a Pod that has ended",
+        removal,
+    );
+    Ok(())
 }
 
 /// Returns whether the fence is missing.

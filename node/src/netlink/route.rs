@@ -32,6 +32,13 @@ pub struct Route {
     pub is_backup: bool,
 }
 
+impl Route {
+    /// VPNs split the default route in two, and IPv6 may have `2000::/3` instead.
+    pub fn is_default(&self) -> bool {
+        self.destination.prefix_len() <= 3
+    }
+}
+
 /// A route of any type, with all its next hops.
 pub struct ListedRoute {
     table: u32,

@@ -188,6 +188,7 @@ impl DataPlane {
         tables::end_floating_mappings(
             &self.netfilter,
             self.ties.list_ended(&self.network).collect(),
+            &mut self.faults,
         )?;
         match self.forwarder {
             Some(_) => self.cold_start.restore_tables(

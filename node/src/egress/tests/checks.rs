@@ -6,7 +6,9 @@ use super::fixture::{Node, UPLINK, cidr, ip};
 use crate::egress::advertiser::AdvertisingStatus;
 use crate::egress::checks::{Forwarding, Settings};
 use crate::egress::desired_state::Pool;
-use crate::egress::faults::Faults;
+use crate::egress::faults::{Faults, Scope};
+use crate::netlink::ip::Family;
+use crate::netlink::route::Route;
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
@@ -224,4 +226,66 @@ fn cilium_may_prefer_an_egress_ip_below_the_nodes_own() {
             "{address}: {warnings:?}"
         );
     }
+}
+
+fn build_settings<'a>(sysctl: &'a dyn Fn(&str) -> Option<u32>, faults: &'a Faults) -> Settings<'a> {
+    Settings {
+        sysctl,
+        forwarding: Some(Forwarding {
+            has_strict_firewalld: false,
+        }),
+        silent_gateways: &[],
+        advertising: AdvertisingStatus::default(),
+        faults,
+    }
+}
+
+#[test]
+fn a_static_ip_needs_the_tunnel_only_for_the_pods_of_other_nodes() {
+    let mut faults = Faults::default();
+    faults.record(Scope::Family(Family::V6), "IPv6 is disabled on the tunnel");
+
+    for (address, pod, pod_node, has_fault) in [
+        ("fd88::1:1", "fd44:2::5", "there", true),
+        ("fd88::1:1", "fd44:1::5", "here", false),
+        ("10.88.1.1", "10.244.2.5", "there", false),
+    ] {
+        let mut node = Node::routed();
+        node.host(address, 0);
+        node.pod(pod, pod_node, Some((address, "here")));
+
+        let settings = build_settings(&|_| None, &faults);
+        let scoped = node.plan().list_scoped_faults("here", &settings);
+        assert_eq!(scoped.ips.contains_key(address), has_fault, "{pod}");
+    }
+}
+
+#[test]
+fn a_split_default_route_hides_no_strict_rp_filter() {
+    let mut node = Node::routed();
+    node.link(7, "eth1", "", &["172.30.0.2/24"]);
+    node.link(8, "wg0", "wireguard", &[]);
+    node.network.main_routes[0].is_backup = true;
+    node.network
+        .main_routes
+        .extend(["0.0.0.0/1", "128.0.0.0/1"].map(|half| Route {
+            table: 254,
+            destination: cidr(half),
+            gateway: None,
+            link: 8,
+            is_backup: false,
+        }));
+    node.desired.named_pools.push(Pool {
+        name: "p".to_owned(),
+        addresses: vec![ip("172.30.0.9")],
+        gateway: None,
+        vlan: None,
+    });
+
+    let faults = Faults::default();
+    let sysctl = |name: &str| (name == "ipv4/conf/eth1/rp_filter").then_some(1);
+    let health = node
+        .plan()
+        .check_health("here", &build_settings(&sysctl, &faults));
+    assert!(health.unserved_pools["p"].contains("strict rp_filter"));
 }

@@ -90,6 +90,22 @@ fn exactly_the_refused_scopes_close_and_no_unchanged_one_is_interrupted() {
 }
 
 #[test]
+fn a_restart_with_a_refused_scope_interrupts_no_other() {
+    let wanted: Digests = (0..8).map(|number| (name_scope(number), 1)).collect();
+    for culprit in (0..8).map(name_scope) {
+        let mut scopes = ClosedScopes::new((0..3).map(name_scope));
+        let mut kernel = Kernel {
+            refused: [culprit].into(),
+            ..Kernel::default()
+        };
+
+        kernel.run_pass(&mut scopes, &wanted, Instant::now());
+        let sizes: Vec<_> = kernel.commits.iter().map(BTreeSet::len).collect();
+        assert_eq!(sizes, [7], "{culprit:?}");
+    }
+}
+
+#[test]
 fn a_closed_scope_is_tried_again_every_few_seconds_and_opens_by_itself() {
     let [good, bad] = [1, 2].map(name_scope);
     let wanted = Digests::from([(good, 1), (bad, 1)]);
