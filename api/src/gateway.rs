@@ -21,6 +21,13 @@ pub const LONG_LEASE: Duration = Duration::from_secs(40);
 /// The same for an agent that restarts.
 pub const LONG_RESTART_LEASE: Duration = Duration::from_mins(5);
 
+/// The ID of the first boot of the machine that has this boot ID. Each later boot's ID is that, a dot,
+/// and a random part.
+#[doc(hidden)]
+pub fn parse_first_boot(boot: &str) -> &str {
+    boot.split_once('.').map_or(boot, |(first, _)| first)
+}
+
 /// The source ports are split into at most 2^11 blocks.
 pub const PORT_DEPTH_MAX: u32 = 11;
 /// The upper half of the ports, which belongs to no Pod. TCP uses all of it. For UDP, an Egress Node

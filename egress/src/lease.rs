@@ -1,6 +1,9 @@
 //! The leader's view of one agent session: when its lease expires at the latest, and which IPs the
 //! Node may hold.
 
+mod boots;
+mod stops;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -9,15 +12,12 @@ use holdfast_api::v1;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::{Session, SessionState};
 
+pub use self::stops::StopPlan;
 use crate::long_lease::LongLease;
 use crate::options::{GatewayOptions, to_millis, with_margin};
 
 /// The longest time between two heartbeats of an idle agent.
 pub const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
-
-/// How long a stopping witness is kept waiting for a set without it. The agent waits 4 s for its
-/// shutdown ack.
-const WITNESS_HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a Node has to close its fence for an IP, unless the lease is longer. An agent of 0.3.0
 /// or earlier must also export the connections in this time.
@@ -56,31 +56,6 @@ fn is_release_overdue(
     unreleased.iter().any(|(address, since)| {
         now > *since + lease.max(RELEASE_TIMEOUT_MIN) && !is_closed(address)
     })
-}
-
-/// The session state that a report asks for, and its lease duration. `last_lease` is set if the
-/// agent is stopping.
-fn choose_session_state(
-    last_lease: Option<Duration>,
-    has_error: bool,
-    is_leaving: bool,
-    may_hold: &BTreeSet<IpAddr>,
-    options: &GatewayOptions,
-) -> (SessionState, Duration) {
-    // A Node keeps its IPs through a restart only if a new agent will start, and the ledger can
-    // list them all.
-    let may_stay = !has_error && !is_leaving && may_hold.len() <= Session::HOLDS_MAX;
-
-    match last_lease {
-        Some(last) if may_stay && !last.is_zero() && last <= options.restart_lease => (
-            SessionState::Restarting {
-                holds: may_hold.iter().copied().collect(),
-            },
-            last.max(options.lease),
-        ),
-        None if !has_error => (SessionState::Active, options.lease),
-        _ => (SessionState::Withdrawn, options.lease),
-    }
 }
 
 /// Whether two reports differ in their IPs, or in the epoch, state or shared ports of one.
@@ -147,6 +122,8 @@ pub struct Agent {
     pub mappings: Option<BTreeSet<u64>>,
     /// The IPs that move away from it, as in `Assignments.awaited_hand_overs`.
     departures: BTreeMap<String, u64>,
+    /// Set if its last report was of a stop. It outlasts the stream.
+    stop: Option<StopPlan>,
     activity: Activity,
     stream: Option<Stream>,
 }
@@ -156,6 +133,8 @@ pub struct Agent {
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Stream {
     identity: Identity,
+    /// Whether the session is that of an earlier boot, whose end no report has proven yet.
+    needs_reboot_proof: bool,
     /// The regular lease duration, as sent in the `Welcome`.
     lease: Duration,
     /// Whether the agent's reports lack the witness fields.
@@ -169,6 +148,8 @@ struct Stream {
     stopping_since: Option<Instant>,
     /// Whether the agent has asked to stop, even if its session does not show that yet.
     will_stop: bool,
+    /// Whether the last order has acknowledged the stop, without a restart lease.
+    may_stop_without_restart_lease: bool,
     /// Whether the next order must request a heartbeat.
     needs_heartbeat: bool,
     /// An agent of 0.1.0 repairs its fence at every tenth number, and renewals have no new one.
@@ -217,6 +198,7 @@ impl Agent {
             ignores_floating_ips: false,
             mappings: None,
             departures: BTreeMap::new(),
+            stop: None,
             activity: Activity::Awake,
             stream: None,
         }
@@ -246,19 +228,6 @@ impl Agent {
         let has_boot =
             |session: Option<&Session>| session.is_some_and(|session| session.boot == *boot);
         self.is_active() && has_boot(self.desired.as_ref()) && has_boot(self.recorded.as_ref())
-    }
-
-    pub fn is_stopping(&self) -> bool {
-        self.stream
-            .as_ref()
-            .is_some_and(|stream| stream.stopping_since.is_some())
-    }
-
-    /// Keeps new IPs from an agent whose stop is not decided yet.
-    pub fn expect_stop(&mut self) {
-        if let Some(stream) = &mut self.stream {
-            stream.will_stop = true;
-        }
     }
 
     /// Whether it gives up an IP that the ledger has not moved yet, as in a shutdown.
@@ -437,46 +406,6 @@ impl Agent {
             .is_some_and(|stream| stream.is_of_earlier_release)
     }
 
-    /// Returns the stream's lease duration, or `None` while another machine or boot of this name
-    /// may hold a lease.
-    ///
-    /// With `has_unconfirmed_set`, no IP is assigned until the witnesses have cleared all earlier
-    /// leases. Then a session from a backup need not end first, which could wait for this very
-    /// agent's answer as a witness.
-    pub fn try_admit_stream(
-        &mut self,
-        identity: Identity,
-        lease: Duration,
-        has_unconfirmed_set: bool,
-    ) -> Option<Duration> {
-        let is_free = !self.is_leased()
-            || (has_unconfirmed_set && self.is_unconfirmed())
-            || self
-                .desired
-                .as_ref()
-                .is_some_and(|session| session.boot == identity.boot);
-        if !is_free {
-            return None;
-        }
-
-        // A longer lease needs an entry, for which a full disk may have no room.
-        let recorded = self
-            .recorded
-            .as_ref()
-            .filter(|session| session.boot == identity.boot);
-        let lease = recorded.map_or(lease, |session| {
-            lease.min(Duration::from_millis(session.lease))
-        });
-
-        self.stream = Some(Stream {
-            identity,
-            lease,
-            has_new_assignments: true,
-            ..Stream::default()
-        });
-        Some(lease)
-    }
-
     /// Whether a new stream would get the configured lease in place of a shorter one, and this one
     /// has had a grant.
     pub fn has_outdated_stream(&self, lease: Duration) -> bool {
@@ -492,14 +421,13 @@ impl Agent {
         self.stream = None;
     }
 
-    /// Returns whether the heartbeat changes anything. `is_leaving` means that no new agent will
-    /// start after a stop.
+    /// Returns whether the heartbeat changes anything.
     pub fn handle_report(
         &mut self,
         report: v1::NodeReport,
         extension: &v1::ReportExtension,
         options: &GatewayOptions,
-        is_leaving: bool,
+        stop: Option<StopPlan>,
         now: Instant,
     ) -> bool {
         let Some(stream) = &mut self.stream else {
@@ -533,13 +461,8 @@ impl Agent {
         let activity = self.wake(options.lease, now);
 
         let last_lease = report.last_lease_ms.map(Duration::from_millis);
-        let (state, length) = choose_session_state(
-            last_lease,
-            !self.error.is_empty(),
-            is_leaving,
-            &may_hold,
-            options,
-        );
+        let has_new_stop = std::mem::replace(&mut self.stop, stop) != stop;
+        let (state, length) = self.choose_session_state(last_lease, &may_hold, options);
 
         // The first order of a stream grants a lease. Until the fence has applied it, a longer one
         // may be in effect.
@@ -558,6 +481,7 @@ impl Agent {
             .as_ref()
             .is_none_or(|before| before.len() > may_hold.len());
         let has_changed = has_given_up
+            || has_new_stop
             || self.last_heartbeat.is_none()
             || activity == Activity::HeartbeatRequested
             || self.desired.as_ref() != Some(&wanted)
@@ -864,8 +788,12 @@ impl Agent {
             .as_ref()?
             .pending_lease
             .is_some_and(|(_, length)| self.is_covered_by_ledger(length));
+        self.desired.as_ref()?;
+        let may_stop = self.may_stop(is_witness, now);
+
+        // An agent takes `farewell` as the grant of a restart lease for all IPs that it has.
+        let has_farewell = self.holds_nothing() || self.state() != Some(&SessionState::Withdrawn);
         let stream = self.stream.as_mut()?;
-        let wanted = self.desired.as_ref()?;
 
         // The request stays pending until the ledger covers it, or a later leader would not wait
         // for this lease.
@@ -884,21 +812,7 @@ impl Agent {
             return None;
         }
 
-        let holds = self.may_hold.as_ref().map_or(usize::MAX, BTreeSet::len);
-        let is_done = holds
-            == if wanted.state == SessionState::Withdrawn {
-                0
-            } else {
-                self.assignments.len()
-            };
-        // Without a reported release, the next Node would wait for the long lease.
-        let is_released =
-            holds > 0 || *self.long_lease.boot() != wanted.boot || self.long_lease.is_over();
-        // A witness waits for a set without it, so that no later leader depends on a stopped agent.
-        let may_stop = stream
-            .stopping_since
-            .is_some_and(|since| !is_witness || now >= since + WITNESS_HANDOVER_TIMEOUT);
-
+        stream.may_stop_without_restart_lease = may_stop && !has_farewell;
         stream.last_order += 1;
         let assignments = std::mem::take(&mut stream.has_new_assignments).then(|| {
             stream.last_assignment_order = stream.last_order;
@@ -911,12 +825,7 @@ impl Agent {
         Some(v1::NodeOrder {
             number: stream.last_order,
             lease: lease.unwrap_or(0),
-            farewell: may_stop
-                && is_done
-                && is_released
-                && self.recorded == self.desired
-                && self.proposed == self.desired
-                && self.long_lease.is_recorded(),
+            farewell: may_stop && has_farewell,
             report_now: std::mem::take(&mut stream.needs_heartbeat),
             assignments,
             ..v1::NodeOrder::default()

@@ -108,6 +108,13 @@ impl LongLease {
         }
     }
 
+    /// Passes to a later boot of the same machine, which has no timers and has requested nothing.
+    pub fn follow_reboot(&mut self, boot: &Name) {
+        self.boot.clone_from(boot);
+        self.requested.clear();
+        self.permitted.clear();
+    }
+
     /// Returns whether the request has changed.
     pub fn set_requested(&mut self, requested: BTreeSet<IpAddr>) -> bool {
         std::mem::replace(&mut self.requested, requested) != self.requested
@@ -196,7 +203,7 @@ impl LongLease {
     }
 }
 
-fn is_floating(assignments: &BTreeMap<IpAddr, v1::Assignment>, address: IpAddr) -> bool {
+pub fn is_floating(assignments: &BTreeMap<IpAddr, v1::Assignment>, address: IpAddr) -> bool {
     let assignment = assignments.get(&address);
     assignment.is_some_and(|assignment| parse_floating_owner(&assignment.egress).is_some())
 }

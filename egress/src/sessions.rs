@@ -18,7 +18,7 @@ use holdfast_k8s_status::Realised;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::{PutSessions, Session, SessionState, name_long_lease};
 
-use crate::lease::{Agent, Identity};
+use crate::lease::{Agent, Identity, StopPlan};
 use crate::long_lease::ANY_IP;
 use crate::metrics::Metrics;
 use crate::moves::Moves;
@@ -155,6 +155,7 @@ impl Sessions {
         &mut self,
         node: &Name,
         identity: Identity,
+        is_fresh: bool,
         now: Instant,
     ) -> Option<Duration> {
         let agent = self
@@ -164,7 +165,9 @@ impl Sessions {
         let lease = agent.try_admit_stream(
             identity,
             self.options.lease,
+            is_fresh,
             self.witnesses.has_unconfirmed_set(),
+            now,
         );
         if lease.is_some() {
             self.witnesses.close_stream(node);
@@ -174,6 +177,24 @@ impl Sessions {
             self.pending_orders.insert(node.clone());
         }
         lease
+    }
+
+    /// See [`Agent::try_end_earlier_boot`].
+    pub fn try_end_earlier_boot(
+        &mut self,
+        node: &Name,
+        report: &v1::NodeReport,
+        now: Instant,
+    ) -> bool {
+        let Some(agent) = self.agents.get_mut(node) else {
+            return true;
+        };
+
+        let is_accepted = agent.try_end_earlier_boot(node, report);
+        if !is_accepted {
+            agent.request_heartbeat(self.options.lease, now);
+        }
+        is_accepted
     }
 
     pub fn close_stream(&mut self, node: &Name) {
@@ -223,7 +244,7 @@ impl Sessions {
         node: &Name,
         mut report: v1::NodeReport,
         extension: &v1::ReportExtension,
-        is_leaving: bool,
+        stop: Option<StopPlan>,
         now: Instant,
     ) -> bool {
         let Some(agent) = self.agents.get_mut(node) else {
@@ -255,7 +276,7 @@ impl Sessions {
 
         self.is_recovering |= self.witnesses.has_unconfirmed_set();
         let was_awaited = self.moves.record_report(node);
-        let has_changed = agent.handle_report(report, extension, &self.options, is_leaving, now);
+        let has_changed = agent.handle_report(report, extension, &self.options, stop, now);
         // Once the sets are confirmed, a late report may name an IP that has since moved to another
         // Node.
         if is_first && self.witnesses.has_unconfirmed_set() {

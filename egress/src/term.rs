@@ -245,7 +245,7 @@ impl Term {
         let store = node.store().clone();
         let mut history = JoinSet::new();
         history.spawn_blocking(move || list_ended_sessions(&store, revision));
-        let mut pod_reads = JoinSet::<(Name, String, Option<bool>)>::new();
+        let mut pod_reads = JoinSet::<(Name, String, [Option<bool>; 2])>::new();
         let mut unpublished = None;
 
         while !requests.is_closed() {
@@ -257,8 +257,8 @@ impl Term {
                     coordinator.set_ended_sessions(ended);
                     None
                 }
-                Some(Ok((node, uid, Some(is_running)))) = pod_reads.join_next() => {
-                    coordinator.record_pod_read(&node, &uid, is_running);
+                Some(Ok((node, uid, [is_running, is_shutting_down]))) = pod_reads.join_next() => {
+                    coordinator.record_stop_reads(&node, &uid, is_running, is_shutting_down == Some(true));
                     None
                 }
                 Ok(()) = revisions.changed() => None,
@@ -295,9 +295,15 @@ impl Term {
             for (node, uid) in coordinator.take_pod_reads() {
                 let view = gateway.view.clone();
                 pod_reads.spawn(async move {
-                    let read =
-                        timeout(EVIDENCE_TIMEOUT, view.read_is_pod_running(&node, &uid)).await;
-                    (node, uid, read.ok().flatten())
+                    let reads = tokio::join!(
+                        timeout(EVIDENCE_TIMEOUT, view.read_is_pod_running(&node, &uid)),
+                        timeout(EVIDENCE_TIMEOUT, view.read_is_shutting_down(&node)),
+                    );
+                    (
+                        node,
+                        uid,
+                        [reads.0, reads.1].map(|read| read.ok().flatten()),
+                    )
                 });
             }
 

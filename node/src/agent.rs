@@ -104,10 +104,11 @@ async fn run_until(
 
     holdfast_listener::raise_open_files();
     let machine = DirectoryLock::acquire(&data_dir, "machine")?;
-    let boot = DirectoryLock::acquire(&run_dir, "boot")?;
+    let identity = machine.id.clone() + &read_product_uuid();
+    let boot = DirectoryLock::acquire_boot(&run_dir, &data_dir, &identity)?;
     let agent = AgentId {
         node,
-        machine: machine.id.clone() + &read_product_uuid(),
+        machine: identity,
         boot: boot.id.clone(),
     };
     let node = agent.node.clone();

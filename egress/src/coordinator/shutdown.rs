@@ -1,7 +1,8 @@
-//! Tells the restart of an agent from the shutdown of its Node.
+//! Decides which IPs a stopping agent leaves on its Node.
 //!
-//! Both are a SIGTERM to the agent. In a restart its Pod is being deleted, and its IPs stay for its
-//! successor. In a shutdown the Pod is not, and the Node may be down for minutes, so the IPs move.
+//! An upgrade, a failed liveness probe and the Node's shutdown are all a SIGTERM to the agent. An
+//! egress IP can move, so it stays only for a restart. A floating IP has nowhere else to go, so it
+//! stays unless the Node is known to shut down.
 
 use std::time::{Duration, Instant};
 
@@ -11,121 +12,107 @@ use holdfast_statemachine::session::SessionState;
 use tracing::info;
 
 use super::Coordinator;
-use super::stream_state::Stop;
+use super::stream_state::{Evidence, Stop};
+use crate::lease::StopPlan;
 
-/// How long the watch or a read may take to show whether a Pod is being deleted. The agent waits
-/// 4 s for its shutdown ack.
+/// How long the API server may take to answer. The agent waits 4 s for its shutdown ack.
 pub(crate) const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    Restart,
-    Shutdown,
-}
-
 impl Coordinator {
-    /// Returns whether no new agent will start if this one stops. Until that is decided, the stop
-    /// is removed from the report.
-    pub(super) fn detect_shutdown(
+    /// The plan, if the report is of a stopping agent. Until that is decided, the stop is removed from
+    /// the report.
+    pub(super) fn plan_stop(
         &mut self,
         node: &Name,
         report: &mut v1::NodeReport,
         is_pod_running: impl Fn(&str) -> bool,
         now: Instant,
-    ) -> bool {
-        // An agent that asks for no restart lease releases its IPs in any case.
-        if report.last_lease_ms.is_none_or(|millis| millis == 0) {
-            return false;
+    ) -> Option<StopPlan> {
+        // An agent that asks for no restart lease is being uninstalled.
+        if report.last_lease_ms? == 0 {
+            return Some(StopPlan::Release);
         }
-        if self.is_node_leaving(node) {
-            return true;
-        }
-        let Some(agent) = self.sessions.agents.get_mut(node) else {
-            return false;
+        let agent = self.sessions.agents.get_mut(node)?;
+        let stream = self.streams.get_mut(node)?;
+        let uid = stream.pod_uid.clone().unwrap_or_default();
+
+        // The first plan stands, also an earlier leader's: the agent may have acted on it.
+        let stop = stream.stop.get_or_insert_with(|| match agent.state() {
+            Some(SessionState::Restarting { .. }) => Stop::Decided(StopPlan::Restart),
+            Some(SessionState::Withdrawn) => Stop::Decided(StopPlan::KeepFloatingIps),
+            _ => {
+                agent.expect_stop();
+                self.pod_reads.push((node.clone(), uid.clone()));
+                Stop::Reading(now + EVIDENCE_TIMEOUT)
+            }
+        });
+        let evidence = match *stop {
+            Stop::Decided(plan) => return Some(plan),
+            Stop::Read(evidence) => evidence,
+            Stop::Reading(deadline) if now >= deadline => Evidence::default(),
+            Stop::Reading(_) => {
+                report.last_lease_ms = None;
+                return None;
+            }
         };
 
-        // The first verdict stands, also an earlier leader's: the agent may have acted on it.
-        match agent.state() {
-            Some(SessionState::Restarting { .. }) => return false,
-            Some(SessionState::Withdrawn) => return true,
-            _ => agent.expect_stop(),
-        }
+        let plan = self.choose_stop_plan(node, evidence, is_pod_running(&uid));
+        info!(%node, ?evidence, ?plan, "an agent stops");
+        self.streams.get_mut(node)?.stop = Some(Stop::Decided(plan));
+        Some(plan)
+    }
 
-        let verdict = self.classify_stop(node, is_pod_running, now);
-        match verdict {
-            Some(verdict) => info!(%node, ?verdict, "an agent stops"),
-            None => report.last_lease_ms = None,
+    /// The watch may lag, so what it shows moves only egress IPs.
+    fn choose_stop_plan(
+        &self,
+        node: &Name,
+        evidence: Evidence,
+        is_listed_as_running: bool,
+    ) -> StopPlan {
+        match evidence.is_pod_running {
+            _ if evidence.is_node_shutting_down => StopPlan::Release,
+            Some(true) => StopPlan::KeepFloatingIps,
+            None if is_listed_as_running => StopPlan::RestartFloatingIps,
+            _ if self.is_node_leaving(node) => StopPlan::RestartFloatingIps,
+            _ => StopPlan::Restart,
         }
-        verdict == Some(Verdict::Shutdown)
     }
 
     fn is_node_leaving(&self, node: &Name) -> bool {
-        let Some(cluster) = &self.cluster else {
-            return false;
-        };
-
-        // The Pods of a cordoned Node run on, and their floating IPs have nowhere else to go.
-        let has_floating_ips = || {
-            self.placements
-                .list_placed()
-                .any(|(item, host)| host == node && item.is_floating())
-        };
-        let listed = cluster.nodes.get(node);
-        listed.is_none_or(|listed| listed.leaving && !(listed.cordoned && has_floating_ips()))
+        let cluster = self.cluster.as_ref();
+        cluster.is_some_and(|cluster| cluster.nodes.get(node).is_none_or(|listed| listed.leaving))
     }
 
-    /// `None` while evidence may still arrive.
-    fn classify_stop(
-        &mut self,
-        node: &Name,
-        is_pod_running: impl Fn(&str) -> bool,
-        now: Instant,
-    ) -> Option<Verdict> {
-        let stream = self.streams.get_mut(node)?;
-        let Some(uid) = &stream.pod_uid else {
-            return Some(Verdict::Restart);
-        };
-
-        // Helm replaces the leader and the agents together, and a new leader may list Pods for
-        // minutes.
-        let are_pods_listed = self.cluster.is_some();
-        if stream.stop.is_none() && !are_pods_listed {
-            self.pod_reads.push((node.clone(), uid.clone()));
-        }
-        let stop = stream.stop.get_or_insert(Stop {
-            deadline: now + EVIDENCE_TIMEOUT,
-            is_pod_running: None,
-        });
-
-        let is_running = match stop.is_pod_running {
-            Some(is_running) => is_running,
-            None if are_pods_listed && !is_pod_running(uid) => false,
-            None if now < stop.deadline => return None,
-            // Without a list, assume a restart. If that is wrong, the IPs move when its lease ends.
-            None => are_pods_listed,
-        };
-        Some(if is_running {
-            Verdict::Shutdown
-        } else {
-            Verdict::Restart
-        })
-    }
-
-    /// The Pods that the caller must read from the API server, each by its Node and its UID.
+    /// The Pods that the caller must read from the API server with their Nodes, each by its Node and
+    /// its UID. The UID is empty if the agent's credentials name no Pod.
     pub fn take_pod_reads(&mut self) -> Vec<(Name, String)> {
         std::mem::take(&mut self.pod_reads)
     }
 
     /// Takes the result of such a read: whether the Pod exists, and is not being deleted.
     pub fn record_pod_read(&mut self, node: &Name, uid: &str, is_running: bool) {
+        self.record_stop_reads(node, uid, Some(is_running), false);
+    }
+
+    /// The same for a read that may have failed, and with whether the kubelet reports a shutdown.
+    pub fn record_stop_reads(
+        &mut self,
+        node: &Name,
+        uid: &str,
+        is_pod_running: Option<bool>,
+        is_node_shutting_down: bool,
+    ) {
         let stream = self.streams.get_mut(node);
-        let stream = stream.filter(|stream| stream.pod_uid.as_deref() == Some(uid));
-        let Some(stop) = stream.and_then(|stream| stream.stop.as_mut()) else {
+        let stream = stream.filter(|stream| stream.pod_uid.as_deref().unwrap_or_default() == uid);
+        let Some(stop @ Stop::Reading(_)) = stream.and_then(|stream| stream.stop.as_mut()) else {
             return;
         };
-        stop.is_pod_running = Some(is_running);
+        *stop = Stop::Read(Evidence {
+            is_pod_running,
+            is_node_shutting_down,
+        });
 
-        // The verdict needs a report, and the agent's time is short.
+        // The plan needs a report, and the agent's time is short.
         if let Some(agent) = self.sessions.agents.get_mut(node) {
             agent.request_report();
             self.due.insert(node.clone());

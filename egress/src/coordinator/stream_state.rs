@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use ipnet::IpNet;
 
+use crate::lease::StopPlan;
 use crate::topology::SentTopology;
 
 #[derive(Default)]
@@ -21,9 +22,19 @@ pub(super) struct Stream {
     pub(super) is_delegated: bool,
 }
 
-/// An agent's stop that is not decided yet.
-pub(super) struct Stop {
-    pub(super) deadline: Instant,
-    /// Whether a read of the agent's Pod has found it running.
+/// How far an agent's stop is decided.
+#[derive(Clone, Copy)]
+pub(super) enum Stop {
+    /// Its Pod and its Node are being read, at most until this time.
+    Reading(Instant),
+    Read(Evidence),
+    Decided(StopPlan),
+}
+
+/// What the API server says about a stopping agent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Evidence {
+    /// Whether its Pod exists and is not being deleted. `None` if the read has failed.
     pub(super) is_pod_running: Option<bool>,
+    pub(super) is_node_shutting_down: bool,
 }

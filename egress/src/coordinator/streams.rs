@@ -20,6 +20,12 @@ use crate::topology::Portion;
 /// The most unwatched agents that get a deferred order in one tick.
 const DEFERRED_MAX: usize = 100;
 
+fn refuse_rival(node: &Name) -> StreamOutput {
+    StreamOutput::Refuse(format!(
+        "another machine or an earlier boot of Node {node} may still hold a lease"
+    ))
+}
+
 impl Coordinator {
     pub(super) fn handle_opened(&mut self, stream: u64, hello: Hello, now: Instant) {
         let node = hello.agent.node.clone();
@@ -106,10 +112,8 @@ impl Coordinator {
         if is_fresh {
             self.sessions.witnesses.record_identity(&node, &identity);
         }
-        let Some(lease) = self.sessions.open_stream(&node, identity, now) else {
-            return StreamOutput::Refuse(format!(
-                "another machine or an earlier boot of Node {node} may still hold a lease"
-            ));
+        let Some(lease) = self.sessions.open_stream(&node, identity, is_fresh, now) else {
+            return refuse_rival(&node);
         };
         self.routes.reset_node(&node);
         self.bgp.mark_unsent(&node);
@@ -164,7 +168,16 @@ impl Coordinator {
         if !self.is_known_node(node) {
             return self.close_stream(node);
         }
-        let is_leaving = self.detect_shutdown(node, &mut report, is_pod_running, now);
+        if !self.sessions.try_end_earlier_boot(node, &report, now) {
+            let refusal = self
+                .streams
+                .get(node)
+                .map(|open| Output::Stream(open.id, refuse_rival(node)));
+            self.outputs.extend(refusal);
+            return self.close_stream(node);
+        }
+
+        let stop = self.plan_stop(node, &mut report, is_pod_running, now);
         if self
             .placements
             .nodes
@@ -197,7 +210,7 @@ impl Coordinator {
         }
         if self
             .sessions
-            .handle_report(node, report, &extension, is_leaving, now)
+            .handle_report(node, report, &extension, stop, now)
             || has_new_health
         {
             self.request_reassignment(node);
@@ -358,9 +371,12 @@ impl Coordinator {
     }
 
     fn build_extension(&mut self, node: &Name, order: &v1::NodeOrder) -> v1::OrderExtension {
+        let agent = &self.sessions.agents[node];
         let mut extension = v1::OrderExtension::default();
+        extension.may_stop_without_restart_lease =
+            order.lease != 0 && agent.may_stop_without_restart_lease();
         if order.assignments.is_some() {
-            let permitted = self.sessions.agents[node].long_lease.list_permitted();
+            let permitted = agent.long_lease.list_permitted();
             extension.long_lease_ips = permitted.map(|address| address.to_string()).collect();
         }
 

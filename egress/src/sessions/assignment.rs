@@ -69,7 +69,7 @@ fn check_floating_host<'a>(
             "the agent on Node {node} is too old for floating IPs, or runs with --egress-cilium, \
              so the Pod's outbound traffic may leak under another source"
         ))),
-        Some(agent) if agent.may_host_ips() => Ok(agent),
+        Some(agent) if agent.may_host_ips() || agent.keeps_floating_ips() => Ok(agent),
         Some(Agent { error, .. }) if !error.is_empty() => Err(AddressState::Blocked(format!(
             "the agent on Node {node} has withdrawn: {error}"
         ))),

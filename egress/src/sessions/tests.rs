@@ -113,7 +113,7 @@ fn new_leader(sets: Vec<WitnessSet>, now: Instant) -> Sessions {
 
 fn report(sessions: &mut Sessions, node: &str, now: Instant) {
     sessions
-        .open_stream(&node.into(), identity(), now)
+        .open_stream(&node.into(), identity(), true, now)
         .expect("it is the recorded boot");
     sessions.handle_report(
         &node.into(),
@@ -122,7 +122,7 @@ fn report(sessions: &mut Sessions, node: &str, now: Instant) {
             ..Default::default()
         },
         &v1::ReportExtension::default(),
-        false,
+        None,
         now,
     );
 }

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 
 /// A kubelet reports a graceful shutdown only by this message in its `Ready` condition
 /// (`ShutdownStatus` in `pkg/kubelet/nodeshutdown` of Kubernetes 1.36).
-const SHUTTING_DOWN: &str = "node is shutting down";
+pub(super) const SHUTTING_DOWN: &str = "node is shutting down";
 
 /// The cluster topology that is sent to every Node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::cluster::Cluster;
-use super::pod_queries::{ExplainRequest, NotListed, PodQueries};
+use super::pod_queries::{ExplainRequest, NotListed, PodQueries, PodReader};
 use super::speaker_config::SpeakerConfig;
 
 /// The changes since the previous update.
@@ -171,17 +171,29 @@ impl GatewayView {
     /// The same for a Pod of this Node, as the API server has it now. It waits for a leader session,
     /// so the caller must bound it. `None` if the request fails.
     pub async fn read_is_pod_running(&self, node: &str, pod_uid: &str) -> Option<bool> {
-        let reader = loop {
-            let reader = self.subscription.lock().queries.reader.clone();
-            match reader {
-                Some(reader) => break reader,
-                None => sleep(SESSION_POLL_INTERVAL).await,
-            }
-        };
-
+        let reader = self.await_reader().await;
         let read = reader.read_is_running(node, pod_uid).await;
         read.inspect_err(|error| warn!(node, %error, "failed to read the Pod of a stopping agent"))
             .ok()
+    }
+
+    /// Whether a Node's kubelet reports a graceful shutdown, read in the same way.
+    #[doc(hidden)]
+    pub async fn read_is_shutting_down(&self, node: &str) -> Option<bool> {
+        let reader = self.await_reader().await;
+        let read = reader.read_is_shutting_down(node).await;
+        read.inspect_err(|error| warn!(node, %error, "failed to read the Node of a stopping agent"))
+            .ok()
+    }
+
+    async fn await_reader(&self) -> PodReader {
+        loop {
+            let reader = self.subscription.lock().queries.reader.clone();
+            match reader {
+                Some(reader) => return reader,
+                None => sleep(SESSION_POLL_INTERVAL).await,
+            }
+        }
     }
 
     /// The number of non-terminated Pods of every Egress. It is empty until this leader has listed

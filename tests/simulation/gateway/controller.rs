@@ -163,8 +163,12 @@ impl Leader {
         for (node, uid) in self.coordinator.take_pod_reads() {
             let machine = machines.iter().find(|machine| machine.name == node);
             if let Some(machine) = machine.filter(|_| has_api) {
-                self.coordinator
-                    .record_pod_read(&node, &uid, machine.is_pod_running());
+                self.coordinator.record_stop_reads(
+                    &node,
+                    &uid,
+                    Some(machine.is_pod_running()),
+                    machine.reports_shutdown(),
+                );
             }
         }
     }

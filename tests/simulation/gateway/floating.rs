@@ -102,12 +102,14 @@ impl World {
         let state = self.api.status.get(&key).map(|shown| &shown.state);
 
         let is_right = match (machine.running_release(), state) {
-            (Some(Release::Fifth | Release::Current), Some(Realised::On(node))) => {
-                *node == machine.name && pod.ip.is_some()
-            }
-            (Some(Release::Fifth | Release::Current), Some(Realised::Impaired(node, _))) => {
-                *node == machine.name && pod.ip.is_none()
-            }
+            (
+                Some(Release::Fifth | Release::Sixth | Release::Current),
+                Some(Realised::On(node)),
+            ) => *node == machine.name && pod.ip.is_some(),
+            (
+                Some(Release::Fifth | Release::Sixth | Release::Current),
+                Some(Realised::Impaired(node, _)),
+            ) => *node == machine.name && pod.ip.is_none(),
             (Some(release), Some(Realised::Blocked(why))) => {
                 release < Release::Fifth && why.contains("too old")
             }

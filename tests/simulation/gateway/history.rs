@@ -16,7 +16,7 @@ use crate::api::{IPS, NodeObject, egress_ip};
 use crate::controller::ControllerFault;
 use crate::floating::{LONG_WAIT, LONGEST_WAIT};
 use crate::floating_set::FloatingSet;
-use crate::machine::{FloatingLease, NodeFault, Release};
+use crate::machine::{FloatingLease, NodeFault, Release, StopCause};
 use crate::ports::{Disturbance, Failovers};
 use crate::world::World;
 
@@ -73,7 +73,9 @@ enum Event {
     Node(usize, NodeFault, u64),
     Crash(usize, u64),
     PowerCut(usize, u64),
-    Reboot(usize),
+    /// SIGTERM to the agent, and for some causes a reboot.
+    Stop(usize, StopCause),
+    WipeRunDirectory(usize, u64),
     DeleteNode(usize),
     OutOfService(usize),
     /// The Nodes that stay with the leader, one bit each.
@@ -109,12 +111,21 @@ impl Event {
             | Event::Node(..)
             | Event::Crash(..)
             | Event::PowerCut(..)
-            | Event::Reboot(_)
+            | Event::Stop(..)
+            | Event::WipeRunDirectory(..)
             | Event::Reconfigure(..)
             | Event::DeleteNode(_)
             | Event::OutOfService(_) => Disturbance::OneFailover,
             _ => Disturbance::Harmless,
         }
+    }
+}
+
+fn choose_stop_cause(number: u64) -> StopCause {
+    match number % 3 {
+        0 => StopCause::FailedProbe,
+        1 => StopCause::Shutdown,
+        _ => StopCause::ReportedShutdown,
     }
 }
 
@@ -193,7 +204,7 @@ impl History {
             Release::Fourth,
             Release::Fifth,
             Release::Fifth,
-            Release::Fifth,
+            Release::Sixth,
             Release::Current,
         ][random.random_range(0..8)];
         let has_small_hand_overs = random.random_ratio(1, 4);
@@ -332,7 +343,7 @@ impl History {
         let millis = 2_000 + self.draw(12_000);
         match self.draw(8) {
             0 => Event::Crash(host, millis),
-            1 => Event::Reboot(host),
+            1 => Event::Stop(host, choose_stop_cause(millis)),
             2 => Event::Drain(host),
             3 => Event::OutOfService(host),
             4 => Event::Node(host, NodeFault::Paused, millis),
@@ -413,7 +424,10 @@ impl History {
         };
 
         let millis = self.draw(90_000);
-        let event = match self.draw(7) {
+        let event = match self.draw(10) {
+            7 => Event::WipeRunDirectory(node, millis / 4),
+            8 => Event::PowerCut(node, millis / 4),
+            9 => Event::Stop(node, choose_stop_cause(millis)),
             0 => Event::Crash(node, millis),
             1 => Event::Node(node, NodeFault::InMinority, millis),
             2 => Event::Node(node, NodeFault::CutToLeader, millis),
@@ -465,9 +479,10 @@ impl History {
             12 => Event::LeaderChange(millis),
             13 => Event::LeaseChange(random.random_range(3..=6) * 1_000),
             14..=16 => Event::Node(node, fault, millis),
+            17 if millis.is_multiple_of(3) => Event::WipeRunDirectory(node, millis),
             17 => Event::Crash(node, millis),
             18 => Event::PowerCut(node, millis),
-            19 => Event::Reboot(node),
+            19 => Event::Stop(node, choose_stop_cause(millis)),
             20 => Event::DeleteNode(node),
             21 => Event::OutOfService(node),
             22 | 23 => Event::Partition(random.random(), millis),
@@ -559,14 +574,18 @@ impl History {
                 world.controller.depose_leader(now, &mut world.network);
             }
             Event::Node(node, fault, millis) => world.add_fault(node, fault, millis),
-            Event::Crash(node, _) | Event::PowerCut(node, _)
+            Event::Crash(node, _) | Event::PowerCut(node, _) | Event::WipeRunDirectory(node, _)
                 if !world.machines[node].has_agent() => {}
             Event::Crash(node, millis) => {
                 world.add_fault(node, NodeFault::Down, millis);
                 world.machines[node].kill_agent(&mut world.network);
             }
             Event::PowerCut(node, millis) => world.cut_power(node, millis),
-            Event::Reboot(node) => world.machines[node].terminate_agent(false, &mut world.network),
+            Event::Stop(node, cause) => world.machines[node].stop_agent(cause, &mut world.network),
+            Event::WipeRunDirectory(node, millis) => {
+                world.add_fault(node, NodeFault::Down, millis);
+                world.machines[node].wipe_run_directory(&mut world.network);
+            }
             Event::DeleteNode(node) => {
                 world.cut_power(node, FOREVER);
                 world.api.edit_node(node).is_deleted = true;
@@ -668,7 +687,8 @@ impl History {
             | Event::Crash(node, _)
             | Event::PowerCut(node, _)
             | Event::Reconfigure(node, ..)
-            | Event::Reboot(node)
+            | Event::Stop(node, _)
+            | Event::WipeRunDirectory(node, _)
             | Event::DeleteNode(node)
             | Event::OutOfService(node) => _ = damage.failed_nodes.insert(node),
         }

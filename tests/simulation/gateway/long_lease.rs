@@ -14,7 +14,7 @@ use crate::machine::{FloatingLease, NodeFault};
 use crate::scenarios::{FAILOVER, FOREVER};
 use crate::world::World;
 
-fn crash(world: &mut World) {
+pub fn crash(world: &mut World) {
     world.add_fault(HOST, NodeFault::Down, FOREVER);
     world.machines[HOST].kill_agent(&mut world.network);
 }
@@ -24,7 +24,7 @@ fn cut_off(world: &mut World) {
 }
 
 /// Stops the agent for an upgrade whose image does not arrive.
-fn stop(world: &mut World) {
+pub fn stop(world: &mut World) {
     world.add_fault(HOST, NodeFault::Down, FOREVER);
     world.machines[HOST].terminate_agent(true, &mut world.network);
     world.expect_within(3_000, "the exit", |world| !world.machines[HOST].has_agent());
@@ -36,19 +36,19 @@ fn reconfigure(world: &mut World, lease: FloatingLease) {
     expect_hosted_for(world, 8_000);
 }
 
-fn is_hosted(world: &World) -> bool {
+pub fn is_hosted(world: &World) -> bool {
     world.machines[HOST].hosts_ip(floating_ip(0))
 }
 
 #[track_caller]
-fn expect_hosted_for(world: &mut World, millis: u64) {
+pub fn expect_hosted_for(world: &mut World, millis: u64) {
     world.checker.kept_ip = Some((floating_ip(0), HOST));
     world.run_for(millis);
     world.checker.kept_ip = None;
 }
 
 #[track_caller]
-fn expect_status(world: &mut World, words: &str) {
+pub fn expect_status(world: &mut World, words: &str) {
     world.expect_within(FAILOVER + 2_000, words, |world| {
 let mut states = world.api.status.values().map(|shown| &shown.state);
 states.any(|state| matches!(state, Realised::Pending(why) | Realised::Impaired(_, why) if why.contains(words)))
@@ -57,7 +57,7 @@ states.any(|state| matches!(state, Realised::Pending(why) | Realised::Impaired(_
 
 /// Replaces the Pod by force, and expects its IP on the next Node within these milliseconds.
 #[track_caller]
-fn expect_move(world: &mut World, wait: RangeInclusive<u64>) {
+pub fn expect_move(world: &mut World, wait: RangeInclusive<u64>) {
     let has_moved = |world: &World| world.machines[NEXT].hosts_ip(floating_ip(0));
     world.start_floating_pod(0, NEXT);
 
@@ -133,21 +133,11 @@ fn a_living_agent_releases_at_once() {
 }
 
 #[test]
-fn a_shutdown_takes_none() {
-    let mut world = start_with_pod();
-    world.add_fault(HOST, NodeFault::Down, FOREVER);
-    world.machines[HOST].terminate_agent(false, &mut world.network);
-    world.run_for(4_000);
-    expect_move(&mut world, 0..=1_500);
-}
-
-#[test]
-fn no_taint_deletion_boot_or_leader_ends_the_wait() {
-    let events: [fn(&mut World); 5] = [
+fn no_taint_deletion_or_leader_ends_the_wait() {
+    let events: [fn(&mut World); 4] = [
         |_| {},
         |world| world.api.edit_node(HOST).is_out_of_service = true,
         |world| world.api.edit_node(HOST).is_deleted = true,
-        |world| world.cut_power(HOST, 0),
         World::change_leader,
     ];
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use holdfast_api::gateway::parse_first_boot;
 use holdfast_api::v1;
 use holdfast_egress::Hello;
 use holdfast_egress::engine::StreamOutput;
@@ -47,8 +48,10 @@ pub enum Release {
     Second,
     Third,
     Fourth,
-    /// The last release. It knows no extensions of reports and orders.
+    /// It knows no extensions of reports and orders.
     Fifth,
+    /// The last release. Its boot IDs do not identify the machine.
+    Sixth,
     #[default]
     Current,
 }
@@ -64,12 +67,25 @@ pub enum FloatingLease {
     Short,
 }
 
+/// Why an agent gets SIGTERM.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopCause {
+    PodDeleted,
+    FailedProbe,
+    /// The Node reboots, and its kubelet says nothing.
+    Shutdown,
+    ReportedShutdown,
+}
+
 #[derive(Default)]
 pub struct Machine {
     number: usize,
     pub name: Name,
     pub boot: Boot,
-    boots: u32,
+    /// The files in the run directory and on the disk, and how many boot IDs were made.
+    boot_id: Option<Name>,
+    pub first_boot: Option<Name>,
+    boot_ids: u32,
     process: Option<Process>,
     /// The release of the agent that started last. Its rules stay in the kernel when it stops.
     pub last_release: Release,
@@ -79,8 +95,8 @@ pub struct Machine {
     pub is_cilium_mode: bool,
     /// Whether the `DaemonSet` no longer selects this Node.
     pub is_deselected: bool,
-    /// Set after SIGTERM: whether the agent's Pod is being deleted. If not, the Node reboots.
-    is_pod_deleted: Option<bool>,
+    /// Set after SIGTERM.
+    stop: Option<StopCause>,
     pub faults: BTreeMap<NodeFault, Instant>,
     /// Falsifies its heartbeats.
     pub tamper: Option<fn(&mut v1::NodeReport)>,
@@ -116,7 +132,11 @@ impl Machine {
     }
 
     pub fn is_pod_running(&self) -> bool {
-        self.is_pod_deleted != Some(true)
+        self.stop != Some(StopCause::PodDeleted)
+    }
+
+    pub fn reports_shutdown(&self) -> bool {
+        self.stop == Some(StopCause::ReportedShutdown)
     }
 
     /// The IPs that its kernel lets out.
@@ -155,15 +175,56 @@ impl Machine {
             .values_mut()
             .filter(|it| it.machine == self.number)
             .for_each(|it| it.is_open_at_agent = false);
-        self.boots += 1;
+        self.boot_id = None;
         self.boot = Boot::default();
         self.boot.kernel.set_time(network.now);
         self.kill_agent(network);
     }
 
+    /// The kernel keeps its fence and its timers.
+    pub fn wipe_run_directory(&mut self, network: &mut Network) {
+        self.kill_agent(network);
+        self.boot_id = None;
+        self.boot.witnesses = std::sync::Arc::default();
+    }
+
+    /// Another machine takes the Node's name. Returns the present one, which runs on without an agent.
+    pub fn replace_machine(&mut self, network: &mut Network) -> Machine {
+        let previous = Machine {
+            number: usize::MAX,
+            name: format!("the previous {}", self.name).into(),
+            boot: std::mem::take(&mut self.boot),
+            is_deselected: true,
+            ..Machine::default()
+        };
+        self.cut_power(network);
+        self.first_boot = None;
+        previous
+    }
+
+    /// A machine with the same name and identity.
+    pub fn clone_disk(&self, number: usize) -> Machine {
+        Machine {
+            number,
+            name: self.name.clone(),
+            first_boot: self.first_boot.clone(),
+            boot_ids: 1_000,
+            ..Machine::default()
+        }
+    }
+
     pub fn terminate_agent(&mut self, is_pod_deleted: bool, network: &mut Network) {
-        if self.is_pod_deleted.is_none() && !self.has_fault(NodeFault::Paused) {
-            self.is_pod_deleted = Some(is_pod_deleted);
+        let cause = if is_pod_deleted {
+            StopCause::PodDeleted
+        } else {
+            StopCause::Shutdown
+        };
+        self.stop_agent(cause, network);
+    }
+
+    pub fn stop_agent(&mut self, cause: StopCause, network: &mut Network) {
+        if self.stop.is_none() && !self.has_fault(NodeFault::Paused) {
+            self.stop = Some(cause);
             self.stimulate(Stimulus::Terminate, network);
         }
     }
@@ -218,7 +279,7 @@ impl Machine {
         };
         let mut floating = FloatingOptions::default();
         floating.has_long_lease =
-            self.release == Release::Current && self.floating_lease != FloatingLease::Short;
+            self.release >= Release::Sixth && self.floating_lease != FloatingLease::Short;
         floating.has_long_restart_lease =
             floating.has_long_lease && self.floating_lease == FloatingLease::Long;
 
@@ -232,8 +293,23 @@ impl Machine {
         );
         self.process = Some(process.expect("the model does not fail"));
         self.last_release = self.release;
-        self.is_pod_deleted = None;
+        self.stop = None;
         self.inbox.clear();
+        self.write_boot_id();
+    }
+
+    fn write_boot_id(&mut self) {
+        let is_current = self.release == Release::Current;
+        let boot = self.boot_id.get_or_insert_with(|| {
+            self.boot_ids += 1;
+            match self.first_boot.as_ref().filter(|_| is_current) {
+                Some(first) => format!("{first}.{}", self.boot_ids).into(),
+                None => self.boot_ids.to_string().into(),
+            }
+        });
+        if is_current {
+            self.first_boot = Some(parse_first_boot(boot).into());
+        }
     }
 
     fn connect(&mut self, term: u64, network: &mut Network) {
@@ -248,7 +324,7 @@ impl Machine {
             let agent = PutAgent {
                 node: self.name.clone(),
                 machine: self.name.clone(),
-                boot: self.boots.to_string().into(),
+                boot: self.boot_id.clone().expect("its agent runs"),
             };
             network.open_stream(
                 self.number,
@@ -304,7 +380,7 @@ impl Machine {
                 .iter_mut()
                 .filter(|(_, it)| it.machine == self.number && it.is_open_at_agent);
             let mut own = own.filter(|(_, it)| Some(it.term) != unreachable);
-            let (id, (response, extension)) =
+            let (id, (response, mut extension)) =
                 own.find_map(|(id, it)| Some((*id, pop_due(&mut it.responses, network.now)?)))?;
             match (id, response) {
                 (id, StreamOutput::Welcome(mut welcome)) => {
@@ -319,7 +395,9 @@ impl Machine {
                     return Some(Stimulus::Welcome(welcome));
                 }
                 (_, StreamOutput::Order(order)) => {
-                    if self.last_release == Release::Current {
+                    extension.may_stop_without_restart_lease &=
+                        self.last_release == Release::Current;
+                    if self.last_release >= Release::Sixth {
                         self.process.as_mut()?.extend_next_order(extension);
                     }
                     return Some(Stimulus::Order(order));
@@ -365,7 +443,7 @@ impl Machine {
         for effect in effects {
             match effect {
                 Effect::Heartbeat(mut report) => {
-                    let extension = extensions.next().filter(|_| release == Release::Current);
+                    let extension = extensions.next().filter(|_| release >= Release::Sixth);
                     let extension = extension.unwrap_or_default();
                     report
                         .health
@@ -396,8 +474,14 @@ impl Machine {
                         is_from_minority: self.has_fault(NodeFault::InMinority),
                     });
                 }
-                Effect::Exit if self.is_pod_running() => return self.cut_power(network),
-                Effect::Exit => return self.kill_agent(network),
+                Effect::Exit => {
+                    return match self.stop {
+                        Some(StopCause::PodDeleted | StopCause::FailedProbe) => {
+                            self.kill_agent(network)
+                        }
+                        _ => self.cut_power(network),
+                    };
+                }
             }
         }
     }

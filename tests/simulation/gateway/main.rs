@@ -15,6 +15,7 @@
 //! | `moves` | scripted planned moves |
 //! | `floating` | what must hold for floating IPs at rest, and scripted cases |
 //! | `long_lease` | scripted cases for the long lease of floating IPs |
+//! | `reboots` | scripted cases for the proof of a reboot |
 //! | `stops` | scripted upgrades and shutdowns |
 //! | `old_agents` | scripted cases for the shared ports of agents of 0.3.0 |
 //!
@@ -34,6 +35,7 @@ mod moves;
 mod network;
 mod old_agents;
 mod ports;
+mod reboots;
 mod scenarios;
 mod stops;
 mod world;

@@ -3,7 +3,9 @@
 use crate::api::egress_ip;
 use crate::controller::ControllerFault;
 use crate::floating::{HOST, start_with_pod};
-use crate::machine::{NodeFault, Release};
+use crate::floating_set::floating_ip;
+use crate::long_lease::{expect_hosted_for, expect_move, is_hosted};
+use crate::machine::{NodeFault, Release, StopCause};
 use crate::moves::{HOLDER, NEXT, start_with_flows};
 use crate::scenarios::FOREVER;
 use crate::world::World;
@@ -76,13 +78,78 @@ fn a_stopping_agent_gets_no_ip() {
         let (mut world, _) = start_with_flows(3, Release::Current);
         world.checker.kept_ip = Some((egress_ip(0), HOLDER));
         world.add_fault(NEXT, NodeFault::Down, FOREVER);
+        world.impair_controller(ControllerFault::ApiDown, 2_000);
         world.machines[NEXT].terminate_agent(is_pod_deleted, &mut world.network);
 
-        // The ledger has heard of no stop yet, or else it refuses this.
+        // While the leader reads the Pod, the ledger has heard of no stop, or else it refuses this.
         world.run_for(150);
-        let is_pinned = world.pin_ip(0, NEXT);
-        assert!(is_pinned || is_pod_deleted);
+        assert!(world.pin_ip(0, NEXT));
         world.run_for(800);
         assert!(!world.is_passing(NEXT));
+    }
+}
+
+#[test]
+fn egress_ips_leave_at_once_while_the_floating_ips_last() {
+    for release in [Release::Sixth, Release::Current] {
+        for (is_api_down, seconds) in [(false, 40), (true, 300)] {
+            let mut world = start_with_pod();
+            world.machines[HOST].release = release;
+            world.machines[HOST].terminate_agent(true, &mut world.network);
+            world.run_for(8_000);
+            assert!(world.machines[HOST].hosts_ip(egress_ip(0)));
+
+            if is_api_down {
+                world.impair_controller(ControllerFault::ApiDown, 5_000);
+            }
+            world.add_fault(HOST, NodeFault::Down, FOREVER);
+            world.machines[HOST].stop_agent(StopCause::FailedProbe, &mut world.network);
+            world.checker.kept_ip = Some((floating_ip(0), HOST));
+            world.expect_within(2_500, "the move", |world| {
+                world.machines[..HOST]
+                    .iter()
+                    .any(|it| it.hosts_ip(egress_ip(0)))
+            });
+
+            // An older agent does not understand the ack, and waits for 4 s.
+            let exit = if release == Release::Current {
+                1_500
+            } else {
+                4_500
+            };
+            world.expect_within(exit, "the exit", |world| !world.machines[HOST].has_agent());
+
+            expect_hosted_for(&mut world, seconds * 1_000 - 3_000);
+            world.expect_within(4_000, "the expiry", |world| !is_hosted(world));
+        }
+    }
+}
+
+#[test]
+fn an_agent_that_fails_its_probe_interrupts_no_floating_ip_under_any_leader() {
+    for offset in (0..1_500).step_by(100) {
+        let mut world = start_with_pod();
+        world.checker.kept_ip = Some((floating_ip(0), HOST));
+        world.add_fault(HOST, NodeFault::Down, 12_000);
+        world.machines[HOST].stop_agent(StopCause::FailedProbe, &mut world.network);
+
+        world.run_for(offset);
+        world.change_leader();
+        world.run_for(20_000);
+        world.settle_floating_ips(0);
+    }
+}
+
+#[test]
+fn only_a_reported_shutdown_frees_the_floating_ips() {
+    for (cause, wait) in [
+        (StopCause::ReportedShutdown, 0..=1_500),
+        (StopCause::Shutdown, 36_000..=45_000),
+    ] {
+        let mut world = start_with_pod();
+        world.add_fault(HOST, NodeFault::Down, FOREVER);
+        world.machines[HOST].stop_agent(cause, &mut world.network);
+        world.run_for(4_000);
+        expect_move(&mut world, wait);
     }
 }

@@ -99,7 +99,14 @@ struct Stream {
     unreported_routes: Option<Vec<v1::PodRoute>>,
     has_granted: bool,
     /// A grant that waits for a removal from the fence, and whether it is the shutdown ack.
-    grant: Option<(u32, bool)>,
+    grant: Option<(u32, Option<ShutdownAck>)>,
+}
+
+/// What the leader lets a stopping agent leave behind for the IPs that it still has.
+#[derive(Clone, Copy, PartialEq)]
+enum ShutdownAck {
+    WithRestartLease,
+    WithoutRestartLease,
 }
 
 pub struct Session {

@@ -9,7 +9,7 @@ use holdfast_api::v1;
 use rand::RngExt;
 use tracing::warn;
 
-use super::{COMMIT_FAILURES_MAX, Output, Session};
+use super::{COMMIT_FAILURES_MAX, Output, Session, ShutdownAck};
 use crate::egress::data_plane::Event;
 use crate::egress::desired_state::key_by_address;
 use crate::egress::fence::{CommittedFence, Epochs, Leased};
@@ -32,9 +32,15 @@ impl Session {
         }
         stream.received.number = take(&mut order.number);
         let lease = take(&mut order.lease);
-        let is_shutdown_ack = take(&mut order.farewell);
+        let ack = if take(&mut order.farewell) {
+            Some(ShutdownAck::WithRestartLease)
+        } else {
+            extension
+                .may_stop_without_restart_lease
+                .then_some(ShutdownAck::WithoutRestartLease)
+        };
         if lease != 0 {
-            stream.grant = Some((lease, is_shutdown_ack));
+            stream.grant = Some((lease, ack));
             self.witness
                 .record_grant(stream.lease, take(&mut order.is_leader_busy), now);
             self.idle_until = (take(&mut order.idle_ms) != 0).then(|| stream.pace.deadline());
@@ -130,13 +136,13 @@ impl Session {
         // This leader may not wait for a long lease that only an earlier stream has permitted.
         let may_grant =
             self.fence.may_grant() && (stream.has_granted || !self.fence.has_stale_long_ips());
-        if let Some((regular, is_shutdown_ack)) = stream.grant.take_if(|_| may_grant) {
+        if let Some((regular, ack)) = stream.grant.take_if(|_| may_grant) {
             // The ledger has the restart lease only if the Node keeps its addresses.
-            let last = self
-                .restart_lease
-                .filter(|_| is_shutdown_ack && !self.fence.allowed_ips().is_empty());
+            let last = self.restart_lease.filter(|_| {
+                ack == Some(ShutdownAck::WithRestartLease) && !self.fence.allowed_ips().is_empty()
+            });
             if matches!(self.fence.grant_lease(last.unwrap_or(regular)), Ok(true)) {
-                self.has_shutdown_ack = is_shutdown_ack;
+                self.has_shutdown_ack = ack.is_some();
                 self.outputs.push(Output::Renewed {
                     is_first_of_stream: !replace(&mut stream.has_granted, true),
                 });
