@@ -1,5 +1,7 @@
 //! The TCP transport for gRPC: timeouts, the HTTP/2 window, and static host resolution.
 
+mod lookup;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -12,9 +14,12 @@ use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
+#[doc(hidden)]
+pub use self::lookup::is_lookup_hanging;
 use crate::host::Host;
 
 /// `TCP_USER_TIMEOUT`: how long sent data may stay unacknowledged before the connection is closed.
@@ -22,6 +27,10 @@ use crate::host::Host;
 /// A slow link still acknowledges, so this distinguishes it from a dead one. HTTP/2 pings cannot,
 /// because they queue behind earlier data. Outside Linux, only the pings are available.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// While kube-proxy's rules are missing or stale, as after a reboot, conntrack sends each
+/// retransmission the way of the first SYN. Only a new connection finds the Service.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The server's HTTP/2 flow-control window, for each stream and for the connection.
 ///
@@ -31,7 +40,7 @@ pub const WINDOW_BYTES: u32 = 128 << 10;
 
 /// Opens a connection to `host:port`.
 pub async fn open(address: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
+    let stream = connect_first(lookup::resolve(address).await?).await?;
     stream.set_nodelay(true)?;
     #[cfg(target_os = "linux")]
     rustix::net::sockopt::set_tcp_user_timeout(
@@ -39,6 +48,18 @@ pub async fn open(address: &str) -> io::Result<TcpStream> {
         u32::try_from(TCP_USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX),
     )?;
     Ok(stream)
+}
+
+async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let mut last_error = io::ErrorKind::AddrNotAvailable.into();
+    for address in addresses {
+        last_error = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => error,
+            Err(_) => io::Error::new(io::ErrorKind::HostUnreachable, "no response"),
+        };
+    }
+    Err(last_error)
 }
 
 /// Static host entries that bypass DNS, written as `NAME=IP,...`.

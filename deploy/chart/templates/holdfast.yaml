@@ -45,6 +45,8 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
   {{- $hostNetwork = or $hostNetwork $hadHostNetwork }}
   {{- include "holdfast.warn" (list . "no agent installs agent.networks, so Pods get no static IPs from them. Set agent.enabled=true,agent.ipam=true.") }}
 {{- end }}
+{{- /* The agents' IPs depend on the replicas, so those must not depend on the Node of a DNS Pod. */ -}}
+{{- $avoidsDns := or $hostNetwork $values.agent.enabled }}
 {{- if and $live $hostNetwork (not $hadHostNetwork) }}
   {{- include "holdfast.warn" (list . "the replicas move to the host network, so that they need no IP from themselves.\nTCP ports 7601 and 7680 must be free on their Nodes, and 7601 open to the other Nodes and Pods.") }}
 {{- end }}
@@ -248,7 +250,7 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
     {{- $_ := set $object.spec "ingress" (append $object.spec.ingress $rule) }}
   {{- else if eq $object.kind "StatefulSet" }}
     {{- $container := first $object.spec.template.spec.containers }}
-    {{- if $hostNetwork }}
+    {{- if $avoidsDns }}
       {{- $_ := set $object.spec.template.spec "enableServiceLinks" true }}
       {{- $_ := set $container "env" (append $container.env (dict "name" "HOLDFAST_RESOLVE" "value" (join ", " $hosts))) }}
     {{- end }}
@@ -288,6 +290,7 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
 
     {{- $fields := deepCopy $values.pod }}
     {{- if eq $object.metadata.name "holdfast-crds" }}{{ $_ := unset $fields "serviceAccountName" }}{{ end }}
+    {{- if and $avoidsDns (eq $object.kind "StatefulSet") }}{{ $_ := unset $fields "enableServiceLinks" }}{{ end }}
     {{- if $hostNetwork }}
       {{- range fromYamlArray ($.Files.Get "files/agent/host-network.yaml") }}
         {{- $_ := set $template.spec (base .path) .value }}

@@ -3,6 +3,8 @@
 //!
 //! IPAM calls borrow the connections of these streams, so a leader change costs no TLS handshake.
 
+use std::error::Error;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -24,6 +26,9 @@ use crate::controller::{Controller, Replicas};
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum backoff of an agent that has no lease to keep.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// The same while the replica is down, for which an attempt costs nothing. After a power cut, every IP
+/// waits for this.
+const DOWN_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A stream has no other replica to try, so it waits for its TLS handshake as long as the replica
 /// does.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -114,6 +119,7 @@ async fn maintain_stream(
     loop {
         let (in_use, dropped) = oneshot::channel();
         let mut pause = Duration::ZERO;
+        let mut backoff_max = BACKOFF_MAX;
         let began = Instant::now();
         match open_stream(&replica, &controller, in_use, &accepted).await {
             Ok(leader) => {
@@ -122,6 +128,7 @@ async fn maintain_stream(
                 dropped.await.ok();
                 accepted.fetch_sub(1, Ordering::Relaxed);
             }
+            Err(status) if is_replica_down(&status) => backoff_max = DOWN_BACKOFF_MAX,
             Err(status)
                 if matches!(
                     status.code(),
@@ -146,16 +153,32 @@ async fn maintain_stream(
         };
         let backoff = failing_since
             .filter(|_| is_new || is_idle)
-            .map_or(Duration::ZERO, |since| backoff(since.elapsed()));
+            .map_or(Duration::ZERO, |since| {
+                backoff(since.elapsed(), backoff_max)
+            });
         tokio::time::sleep(pause.max(backoff).max(reconnect_pause(is_idle))).await;
     }
 }
 
+/// Whether not even TCP has connected.
+fn is_replica_down(status: &Status) -> bool {
+    let causes = std::iter::successors(status.source(), |&cause| cause.source());
+    let mut errors = causes.filter_map(<dyn Error>::downcast_ref::<io::Error>);
+    errors.any(|error| {
+        matches!(
+            error.kind(),
+            ErrorKind::ConnectionRefused
+                | ErrorKind::HostUnreachable
+                | ErrorKind::NetworkUnreachable
+        )
+    })
+}
+
 /// Each attempt costs a TLS handshake, and thousands of agents may be refused or time out at once.
-fn backoff(failing_for: Duration) -> Duration {
+fn backoff(failing_for: Duration, max: Duration) -> Duration {
     ExponentialBackoff {
         min: Duration::ZERO,
-        max: BACKOFF_MAX,
+        max,
         jitter: 0.5,
     }
     .clamp_and_jitter(failing_for / 2)
