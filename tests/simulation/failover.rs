@@ -73,6 +73,22 @@ fn no_leader_resigns_for_voters_that_are_too_slow() {
 }
 
 #[test]
+fn no_transfer_goes_to_a_voter_that_is_too_slow() {
+    crate::run_with(1, 3, |schedule| {
+        schedule.transfer_to_slow_voters(Duration::from_secs(4))
+    });
+}
+
+#[test]
+fn a_cluster_on_slow_disks_forms_and_replaces_a_replica() {
+    for (voters, millis) in [(3, 800), (5, 800), (3, 2_000), (5, 2_000)] {
+        crate::run_with(crate::number("HOLDFAST_SEED", 1), voters, |schedule| {
+            schedule.form_and_repair_with(Duration::from_millis(millis))
+        });
+    }
+}
+
+#[test]
 fn no_leader_resigns_while_commits_wait_for_snapshots() {
     for voters in [3, 5] {
         crate::run_with(1, voters, |schedule| {

@@ -337,7 +337,8 @@ impl Fitness {
         others.count() + usize::from(counts_itself) >= leader.quorum
     }
 
-    fn syncs_in_time(&self, vitals: &Vitals) -> bool {
+    /// Whether a replica with these vitals can win an election in time.
+    pub(crate) fn syncs_in_time(&self, vitals: &Vitals) -> bool {
         match vitals.log_sync_ms {
             Some(time) => time < ELECTION_SYNC_MAX * self.unit_ms,
             // An older replica begins its next election before slower syncs have ended the last.

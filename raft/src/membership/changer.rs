@@ -306,6 +306,7 @@ impl MemberChanger {
                     self.join_client.peers.route_to(node),
                     address,
                     &BTreeMap::new(),
+                    member_timeout(deadline),
                 )
                 .await
                 .or_else(|error| deadline_error(error.to_string()))?;

@@ -169,8 +169,8 @@ impl LeadershipTransfer {
             .or_else(|_| deadline_error("the leader has only just been elected"))
     }
 
-    /// The first candidate that responds and is no less fit than this replica. In an idle cluster, the log of a voter that is down is as
-    /// long as any.
+    /// The first candidate that responds, can win, and is no less fit than this replica. In an idle
+    /// cluster, the log of a voter that is down is as long as any.
     async fn pick_successor(
         &self,
         to: Option<&str>,
@@ -182,7 +182,15 @@ impl LeadershipTransfer {
                 continue;
             };
             let vitals = self.fitness.find_peer(node).unwrap_or_default();
-            if let Some(problem) = self.fitness.assess().find_objection_to(&vitals) {
+            let fitness = self.fitness.assess();
+            if node != self.node && !fitness.syncs_in_time(&vitals) {
+                refusals.push(format!(
+                    "the disk of {} is too slow for it to win an election",
+                    member.name
+                ));
+                continue;
+            }
+            if let Some(problem) = fitness.find_objection_to(&vitals) {
                 refusals.push(format!(
                     "{} is unfit to lead: {}",
                     member.name,

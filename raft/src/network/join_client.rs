@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_api::client::with_causes;
+use holdfast_api::connection::is_lookup_hanging;
 use holdfast_api::raft::v1 as pb;
 use tonic::Status;
 
@@ -22,8 +23,10 @@ pub(crate) enum JoinCallError {
     Unreachable { address: String },
     #[error("{}", with_causes(.0))]
     Join(#[source] Status),
-    #[error("no response")]
+    #[error("the replica has not stored the cluster's ID in time: check its volume")]
     JoinTimedOut,
+    #[error("the DNS lookup of {address} gets no answer")]
+    LookupHangs { address: String },
 }
 
 impl JoinCallError {
@@ -33,7 +36,8 @@ impl JoinCallError {
             Self::Connect(source) | Self::Identify { source, .. } | Self::Join(source) => {
                 with_causes(source)
             }
-            Self::Unreachable { .. } | Self::JoinTimedOut => "no response".to_owned(),
+            Self::Unreachable { .. } => "no response".to_owned(),
+            Self::JoinTimedOut | Self::LookupHangs { .. } => self.to_string(),
         }
     }
 }
@@ -78,6 +82,9 @@ impl JoinClient {
         };
         match tokio::time::timeout(timeout, answer).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
+            _ if is_lookup_hanging(address) => Err(JoinCallError::LookupHangs {
+                address: address.to_owned(),
+            }),
             Ok(Err(source)) => Err(JoinCallError::Identify {
                 address: address.to_owned(),
                 source,
@@ -91,11 +98,15 @@ impl JoinClient {
     /// Asks an empty replica to join the cluster that `route` names. The replica has stored that
     /// durably when this returns. `initial_members` is empty if the cluster is already
     /// bootstrapped.
+    ///
+    /// The answer waits for the replica's disk, so the timeout must be much longer than an election's.
+    /// The connection's pings find a dead replica sooner.
     pub(crate) async fn request_join(
         &self,
         route: pb::Route,
         address: &str,
         initial_members: &BTreeMap<NodeId, Member>,
+        timeout: Duration,
     ) -> Result<(), JoinCallError> {
         let mut client = self
             .peers
@@ -111,7 +122,7 @@ impl JoinClient {
             route: Some(route),
             members: initial_members.iter().map(member).collect(),
         };
-        match tokio::time::timeout(self.timings.election_max, client.join(request)).await {
+        match tokio::time::timeout(timeout, client.join(request)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(status)) => Err(JoinCallError::Join(status)),
             Err(_) => Err(JoinCallError::JoinTimedOut),

@@ -16,8 +16,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_api::raft::v1 as pb;
+use holdfast_statemachine::store::{Operation, Operations};
 use tonic::Status;
 
 use super::replica::Replica;
@@ -30,6 +32,9 @@ use crate::types::{ClusterId, Member, NodeId};
 
 #[cfg(test)]
 mod tests;
+
+/// Enough for the four syncs of a cluster record on a disk that can still elect a leader.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The step after which bootstrap stops. In production that is [`Started`](BootstrapStep::Started).
 /// Tests stop where a crash might.
@@ -189,8 +194,7 @@ pub(crate) async fn coordinate_bootstrap(
         },
         None => ClusterRecord::new(founders),
     };
-    group.store(&replica.config.data_dir)?;
-    *joining = Some(group.clone());
+    store_record(replica, &mut joining, &group).await?;
     if last == BootstrapStep::Recorded {
         return Ok(());
     }
@@ -205,7 +209,7 @@ pub(crate) async fn coordinate_bootstrap(
             target: *node,
         };
         let joined = join_client
-            .request_join(route, &member.address, &group.founders)
+            .request_join(route, &member.address, &group.founders, JOIN_TIMEOUT)
             .await;
         joined.map_err(|error| waiting_for_member_error(member, &error.to_string()))?;
     }
@@ -226,6 +230,31 @@ pub(crate) async fn coordinate_bootstrap(
         ),
         Err(error) => return Err(BootstrapError::Failed(Error::Raft(error.to_string()))),
     }
+    Ok(())
+}
+
+/// Does nothing if `stored` is that record already, so a retry is faster than the first attempt.
+async fn store_record(
+    replica: &Replica,
+    stored: &mut Option<ClusterRecord>,
+    group: &ClusterRecord,
+) -> Result<(), Error> {
+    if stored.as_ref() == Some(group) {
+        return Ok(());
+    }
+
+    for _ in 0..group.count_syncs() {
+        replica
+            .delays
+            .wait(Operation::SyncLog, &Operations::default())
+            .await;
+    }
+    let record = group.clone();
+    let data_dir = replica.config.data_dir.clone();
+    let written = tokio::task::spawn_blocking(move || record.store(&data_dir)).await;
+    written.map_err(|error| Error::Store(error.to_string()))??;
+
+    *stored = Some(group.clone());
     Ok(())
 }
 
@@ -377,17 +406,14 @@ pub(crate) async fn handle_join_request(
         cluster,
         founders: request.members.iter().map(member).collect(),
     };
-    let stored = group.store(&replica.config.data_dir);
-    let begun = match stored {
+    let begun = match store_record(replica, &mut joining, &group).await {
         Ok(()) => replica.start_as_member(&group).await,
         failed => failed,
     };
     begun.map_err(|error| {
         replica.lifecycle.report_fatal(&error);
         Status::internal(error.to_string())
-    })?;
-    *joining = Some(group);
-    Ok(())
+    })
 }
 
 /// Refuses to bootstrap a cluster whose members differ from this replica's initial members.

@@ -433,7 +433,13 @@ impl pb::peer_server::Peer for PeerService {
         let request = request.into_inner();
         let replica = self.replica()?;
         bootstrap::check_token(&replica, &request.token)?;
-        bootstrap::handle_join_request(&replica, &request).await?;
+
+        // It goes on if the caller gives up, whose next attempt then finds the work done.
+        let joining =
+            tokio::spawn(async move { bootstrap::handle_join_request(&replica, &request).await });
+        joining
+            .await
+            .map_err(|error| Status::internal(error.to_string()))??;
         Ok(Response::new(pb::JoinResponse {}))
     }
 

@@ -135,7 +135,7 @@ impl Schedule {
         Err("the cluster does not repair itself".to_owned())
     }
 
-    fn is_repaired(&self) -> bool {
+    pub(super) fn is_repaired(&self) -> bool {
         let running = (0..self.hosts.len())
             .map(|host| Some((self.node(host)?, true)))
             .collect();

@@ -68,6 +68,45 @@ impl Schedule {
         self.mend_and_check()
     }
 
+    /// Bootstraps on slow disks, and then replaces a replica that has lost its data.
+    pub fn form_and_repair_with(&mut self, sync: Duration) -> Result<(), String> {
+        self.world.has_default_timers = true;
+        self.world.has_self_repair = true;
+        self.world.disk_delay_at_start = Some((Operation::SyncLog, sync));
+        self.until_slowly("it is formed", Schedule::is_formed)?;
+
+        let (_, follower) = self.formed()?;
+        self.lose(follower);
+        self.until_slowly("the replica is replaced", Schedule::is_repaired)?;
+        self.mend_and_check()
+    }
+
+    fn until_slowly(&mut self, what: &str, holds: fn(&Schedule) -> bool) -> Result<(), String> {
+        let began = self.now;
+        while !holds(self) {
+            if self.now > began + SECOND * 90 {
+                return Err(format!("not within 90 s: {what}"));
+            }
+            self.pass(SECOND)?;
+        }
+        println!("{what} after {:.0?}", self.now.saturating_sub(began));
+        Ok(())
+    }
+
+    /// The leader is asked to hand over, and the others' disks are too slow for an election.
+    pub fn transfer_to_slow_voters(&mut self, sync: Duration) -> Result<(), String> {
+        let leader = self.form_with(&[Fault::Disk(Operation::SyncLog, sync)])?;
+        self.pass(sync * 2)?;
+
+        let term = self.term();
+        self.hosts[leader].request(Request::Other, transfer_patiently);
+        self.pass(SECOND * 28)?;
+        if self.term() != term || !self.leads(leader) {
+            return Err("the leader has handed over".to_owned());
+        }
+        self.mend_and_check()
+    }
+
     fn form_with(&mut self, faults: &[Fault]) -> Result<usize, String> {
         self.world.has_default_timers = true;
         let (leader, _) = self.formed()?;

@@ -41,6 +41,11 @@ impl ClusterRecord {
         read_value(&dir.join(FILE), Kind::LogState)
     }
 
+    /// How often [`ClusterRecord::store`] syncs: each file, and its directory.
+    pub(crate) fn count_syncs(&self) -> usize {
+        if self.founders.is_empty() { 2 } else { 4 }
+    }
+
     /// Writes the cluster to a data directory. It is on disk when this returns.
     pub(crate) fn store(&self, dir: &Path) -> Result<(), Error> {
         if !self.founders.is_empty() {
