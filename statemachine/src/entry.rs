@@ -145,9 +145,6 @@ pub enum Action {
     Confirm(Vec<(IpAddr, Revision)>),
     /// Gives a Pod its floating IPs, and records where it runs. Since cluster version 5.
     Float(Float),
-    /// Changes nothing. A mock next cluster version introduces it, for the tests of upgrades.
-    #[cfg(feature = "next-rules")]
-    Remark(crate::next_rules::Remark),
 }
 
 impl Action {
@@ -257,8 +254,6 @@ impl Action {
             | Action::Sweep(_)
             | Action::Adopt(_)
             | Action::RaiseRules(_) => String::new(),
-            #[cfg(feature = "next-rules")]
-            Action::Remark(_) => String::new(),
         }
     }
 }

@@ -1,8 +1,7 @@
 //! The row kinds, each declared once with its key, table and storage tag.
 //!
-//! To add a kind, add a line to `row_kinds` with the next free tag, its row type to `row`, its
-//! layout to `layouts`, its indexes to `ledger::derived`, and its message to the protobuf API. The
-//! compiler finds every other place.
+//! [`Key`] and [`Row`] are released and exhaustive, so `row_kinds` must not gain a line.
+//! `raft/FORMATS.md` says where new state goes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,19 +1,13 @@
-//! A mock cluster version 7 for the upgrade tests, with one new command and one new row layout.
+//! A mock cluster version 7 for the upgrade tests, with one new row layout.
+//!
+//! Its new command is `SetAsideFor` with a new reason, because only a `#[non_exhaustive]` type may grow.
 //!
 //! A build with the `next-rules` feature stands in for the next release. No other build includes
 //! this module.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::Name;
 use crate::stamp::Stamp;
-
-/// See [`Action::Remark`](crate::Action::Remark).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remark {
-    /// A text without any effect.
-    pub text: Name,
-}
 
 /// Version 2 of the layout of a pool's use: the stamp back to front.
 pub(crate) fn serialize<S: Serializer>(stamp: &Stamp, serializer: S) -> Result<S::Ok, S::Error> {

@@ -199,6 +199,8 @@ impl Action {
             Action::Extended(Extended::PoolWithOptions { options, .. }) => {
                 ("PutPool", options.cluster_version())
             }
+            #[cfg(feature = "next-rules")]
+            Action::SetAsideFor(crate::set_aside::SetAsideReason::Remark, _) => ("Remark", 7),
             Action::SetAsideFor(..) => ("SetAside", 5),
             Action::Confirm(_) => ("Confirm", 5),
             Action::Float(_) => ("Float", 5),
@@ -248,9 +250,6 @@ impl Action {
             Action::AttachRetained(_) => ("AttachRetained", 4),
             Action::RetainPod(_) => ("RetainPod", 4),
             Action::Withhold(_) => ("Withhold", 4),
-
-            #[cfg(feature = "next-rules")]
-            Action::Remark(_) => ("Remark", 7),
         }
     }
 }

@@ -39,6 +39,9 @@ pub enum SetAsideReason {
     InUse,
     /// No reason is stored below cluster version 5, or in mode antrea.
     Unknown,
+    /// A mock next cluster version introduces it, for the tests of upgrades.
+    #[cfg(feature = "next-rules")]
+    Remark,
 }
 
 impl SetAsideReason {
@@ -81,6 +84,8 @@ impl SetAsideReason {
             SetAsideReason::Conflict => ("conflict", "another host answered for it"),
             SetAsideReason::PoolChange => ("pool-change", "its pool was deleted or lost it"),
             SetAsideReason::InUse => ("in-use", "a deleted Pod may still run with it"),
+            #[cfg(feature = "next-rules")]
+            SetAsideReason::Remark => ("remark", "a test has asked for it"),
             SetAsideReason::Unknown => ("unknown", "no reason is stored, as in mode antrea"),
         }
     }

@@ -450,8 +450,6 @@ impl Ledger {
             Action::Float(float) => self.float_pod(source, float),
             Action::RetainPod(retain) => self.retain_pod(retain),
             Action::Withhold(withhold) => self.withhold(withhold),
-            #[cfg(feature = "next-rules")]
-            Action::Remark(_) => Ok(Outcome::default()),
         }
     }
 

@@ -8,7 +8,8 @@ use holdfast_api::v1::{LeaderTransferRequest, PutSettings, Settings, command};
 use holdfast_e2e::fault_cluster::FaultCluster;
 use holdfast_statemachine::codec::{self, Kind};
 use holdfast_statemachine::rules::{NEWEST, Rules};
-use holdfast_statemachine::{Action, Outcome, Rejection, Source};
+use holdfast_statemachine::set_aside::SetAsideReason;
+use holdfast_statemachine::{Outcome, Rejection, Source};
 use holdfast_test_support::eventually;
 use holdfast_test_support::requests::{grant, only, propose, put_pool};
 use rustix::process::Signal;
@@ -188,16 +189,17 @@ impl Mixed {
 
     /// Proposes the command that only the next build knows.
     pub(crate) async fn remark(&self) -> Result<Outcome, Rejection> {
-        // This build has no such command, but it can write its bytes. Variants are numbered, and
+        /// The number of `Action::SetAsideFor`, which is released.
+        const SET_ASIDE_FOR: u32 = 39;
+
+        // This build has no such reason, but it can write its bytes. Variants are numbered, and
         // this one has the first number that this build does not know.
         let is_unknown = |number: &u32| {
-            let read = Action::deserialize(value::U32Deserializer::<value::Error>::new(*number));
-            read.is_err_and(|error| error.to_string().contains("variant index"))
+            SetAsideReason::deserialize(value::U32Deserializer::<value::Error>::new(*number))
+                .is_err()
         };
-        let remark = (
-            (0..=255).find(is_unknown).expect("fewer commands"),
-            "the next rules are there",
-        );
+        let reason = (0..=255).find(is_unknown).expect("fewer reasons");
+        let remark = (SET_ASIDE_FOR, reason, Vec::<u8>::new());
         self.send_bytes(&(1_u64, Source::Api, None::<u64>, remark))
             .await
     }
