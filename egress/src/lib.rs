@@ -63,6 +63,7 @@ mod ports;
 mod recorder;
 #[doc(hidden)]
 mod renewer;
+mod replica_nodes;
 mod responder;
 mod routed_pod;
 mod routes;

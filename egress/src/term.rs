@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_api::v1;
+use holdfast_bridge::gateway::GatewayView;
 use holdfast_k8s_status::Realisation;
 use holdfast_raft::Node;
 use holdfast_statemachine::command::ObjectId;
@@ -23,6 +24,7 @@ use crate::options::to_millis;
 use crate::placements::Placements;
 use crate::recorder::propose;
 use crate::renewer::Renewer;
+use crate::replica_nodes::find_replica_hosts;
 use crate::responder::Responder;
 use crate::streams::{Event, EventKind, TermEvent};
 use crate::watchlist::SMALL_CLUSTER;
@@ -245,7 +247,8 @@ impl Term {
         let store = node.store().clone();
         let mut history = JoinSet::new();
         history.spawn_blocking(move || list_ended_sessions(&store, revision));
-        let mut pod_reads = JoinSet::<(Name, String, [Option<bool>; 2])>::new();
+        let mut pod_reads = JoinSet::<(Name, String, Option<bool>, bool)>::new();
+        let mut replica_hosts = pin!(find_replica_hosts(node, &gateway.view));
         let mut unpublished = None;
 
         while !requests.is_closed() {
@@ -257,8 +260,13 @@ impl Term {
                     coordinator.set_ended_sessions(ended);
                     None
                 }
-                Some(Ok((node, uid, [is_running, is_shutting_down]))) = pod_reads.join_next() => {
-                    coordinator.record_stop_reads(&node, &uid, is_running, is_shutting_down == Some(true));
+                Some(Ok((node, uid, is_running, is_shutting_down))) = pod_reads.join_next() => {
+                    coordinator.record_stop_reads(&node, &uid, is_running, is_shutting_down);
+                    None
+                }
+                hosts = &mut replica_hosts => {
+                    coordinator.set_replica_hosts(&hosts);
+                    replica_hosts.set(find_replica_hosts(node, &gateway.view));
                     None
                 }
                 Ok(()) = revisions.changed() => None,
@@ -293,18 +301,7 @@ impl Term {
             }
 
             for (node, uid) in coordinator.take_pod_reads() {
-                let view = gateway.view.clone();
-                pod_reads.spawn(async move {
-                    let reads = tokio::join!(
-                        timeout(EVIDENCE_TIMEOUT, view.read_is_pod_running(&node, &uid)),
-                        timeout(EVIDENCE_TIMEOUT, view.read_is_shutting_down(&node)),
-                    );
-                    (
-                        node,
-                        uid,
-                        [reads.0, reads.1].map(|read| read.ok().flatten()),
-                    )
-                });
+                pod_reads.spawn(read_stop_evidence(gateway.view.clone(), node, uid));
             }
 
             if coordinator.needs_ledger() {
@@ -438,6 +435,24 @@ impl Term {
             Output::FailoverBlocker(why) => self.gateway.set_failover_blocker(why),
         }
     }
+}
+
+/// Returns the arguments of [`Coordinator::record_stop_reads`].
+async fn read_stop_evidence(
+    view: Arc<GatewayView>,
+    node: Name,
+    uid: String,
+) -> (Name, String, Option<bool>, bool) {
+    let (is_running, is_shutting_down) = tokio::join!(
+        timeout(EVIDENCE_TIMEOUT, view.read_is_pod_running(&node, &uid)),
+        timeout(EVIDENCE_TIMEOUT, view.read_is_shutting_down(&node)),
+    );
+    (
+        node,
+        uid,
+        is_running.ok().flatten(),
+        is_shutting_down == Ok(Some(true)),
+    )
 }
 
 /// The revision at which each Node's last session ended, as far as the latest changes show.

@@ -81,6 +81,8 @@ pub struct WitnessSets {
     excluded: BTreeSet<Name>,
     /// The latest time for which a roll call is needed.
     roll_call_needed_for: Option<Instant>,
+    /// They are chosen last, because the witnesses are needed when these Nodes fail.
+    pub replica_nodes: BTreeSet<Name>,
 }
 
 impl WitnessSets {
@@ -101,6 +103,7 @@ impl WitnessSets {
             earliest_confirmation: now,
             excluded: BTreeSet::new(),
             roll_call_needed_for: None,
+            replica_nodes: BTreeSet::new(),
         }
     }
 

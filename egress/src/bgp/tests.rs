@@ -158,7 +158,13 @@ fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
     placements.nodes.remove("new");
     assert!(!bgp.prune_lost_nodes(&placements, |_| false));
     let mut old = Agent::new(None, now);
-    old.try_admit_stream(Identity::default(), Duration::from_secs(3), false);
+    old.try_admit_stream(
+        Identity::default(),
+        Duration::from_secs(3),
+        true,
+        false,
+        now,
+    );
     old.handle_report(
         v1::NodeReport {
             lease: 1,
@@ -166,7 +172,7 @@ fn an_old_agent_is_excluded_from_a_routed_pool_even_if_no_other_node_is_left() {
         },
         &v1::ReportExtension::default(),
         &OPTIONS,
-        false,
+        None,
         now,
     );
     let mut agents = BTreeMap::from([(Name::from("old"), old)]);

@@ -328,6 +328,17 @@ impl Coordinator {
         self.pod_ranges = Some(ranges);
     }
 
+    /// Takes the names or IPs of the machines on which the replicas run.
+    pub fn set_replica_hosts(&mut self, hosts: &BTreeSet<Name>) {
+        let Some(cluster) = &self.cluster else { return };
+        let ips: Vec<IpAddr> = hosts.iter().filter_map(|host| host.parse().ok()).collect();
+
+        let nodes = cluster.nodes.iter().filter(|(name, node)| {
+            hosts.contains(*name) || node.addresses.iter().any(|address| ips.contains(address))
+        });
+        self.sessions.witnesses.replica_nodes = nodes.map(|(name, _)| name.clone()).collect();
+    }
+
     pub fn needs_ledger(&self) -> bool {
         self.ledger_copy == LedgerCopy::Stale
     }

@@ -104,14 +104,21 @@ impl WitnessSets {
     }
 
     /// Keeps the current members that are still eligible, and fills up from the zones with the
-    /// fewest members.
+    /// fewest members. A replica's Node is a member only if no other Node can be.
     fn choose_members(
         &self,
         placements: &Placements,
         serves: impl Fn(&Witness) -> bool,
     ) -> Vec<Witness> {
         let present = self.sets.last().into_iter().flat_map(|set| &set.members);
-        let mut members: Vec<_> = present.filter(|it| serves(it)).cloned().collect();
+        let present: Vec<_> = present.filter(|it| serves(it)).collect();
+        let has_replica = |it: &Witness| self.replica_nodes.contains(&it.node);
+        let mut members: Vec<Witness> = present
+            .iter()
+            .copied()
+            .filter(|it| !has_replica(it))
+            .cloned()
+            .collect();
 
         let zone = |it: &Witness| {
             placements
@@ -120,10 +127,7 @@ impl WitnessSets {
                 .and_then(|host| host.labels.get(ZONE_LABEL))
         };
         while members.len() < WitnessSet::MEMBERS_MAX {
-            let open = self
-                .witness_reports
-                .iter()
-                .filter(|(node, it)| it.is_open && members.iter().all(|it| it.node != **node));
+            let open = self.witness_reports.iter().filter(|(_, it)| it.is_open);
             let others = open.filter_map(|(node, it)| {
                 let Identity { machine, boot } = it.identity.clone();
                 Some(Witness {
@@ -136,6 +140,8 @@ impl WitnessSets {
 
             let rank = |it: &Witness| {
                 (
+                    has_replica(it),
+                    !present.contains(&it),
                     members
                         .iter()
                         .filter(|other| zone(other) == zone(it))
@@ -143,12 +149,23 @@ impl WitnessSets {
                     it.node.clone(),
                 )
             };
-            let Some(next) = others.filter(&serves).min_by_key(rank) else {
+            let candidates = others
+                .filter(&serves)
+                .chain(present.iter().copied().cloned())
+                .filter(|it| members.iter().all(|member| member.node != it.node));
+            let Some(next) = candidates.min_by_key(rank) else {
                 break;
             };
             members.push(next);
         }
 
+        // The same members in another order would be a new set.
+        members.sort_by_key(|it| {
+            present
+                .iter()
+                .position(|old| *old == it)
+                .unwrap_or(usize::MAX)
+        });
         if members.len() < MEMBERS_MIN {
             Vec::new()
         } else {

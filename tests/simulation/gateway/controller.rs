@@ -1,6 +1,6 @@
 //! The real ledger on a modelled log, and the engines of its leader, joined as `Term` joins them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use holdfast_statemachine::command::RaiseRules;
 
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::store::restored_rows;
-use holdfast_statemachine::{Action, Adopt, Command, Entry, Key, Ledger, Mode, Row, Source};
+use holdfast_statemachine::{Action, Adopt, Command, Entry, Key, Ledger, Mode, Name, Row, Source};
 use rand::RngExt;
 
 use crate::api::Api;
@@ -177,6 +177,7 @@ impl Leader {
 pub struct Controller {
     pub options: GatewayOptions,
     pub small_cluster: usize,
+    pub replica_hosts: BTreeSet<Name>,
     pub ledger: Ledger,
     pub faults: BTreeMap<ControllerFault, Instant>,
     pub failover_blocker: Option<String>,
@@ -206,6 +207,7 @@ impl Controller {
         let mut controller = Controller {
             options,
             small_cluster,
+            replica_hosts: BTreeSet::new(),
             ledger: Ledger::new(),
             faults,
             failover_blocker,
@@ -464,6 +466,7 @@ impl Controller {
             return;
         };
         let outputs = leader.run_coordinator(Some(&self.ledger), is_leader, machines, network);
+        leader.coordinator.set_replica_hosts(&self.replica_hosts);
         leader.read_pods(
             !self.faults.contains_key(&ControllerFault::ApiDown),
             machines,

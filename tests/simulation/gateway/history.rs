@@ -197,6 +197,8 @@ impl History {
         let random = &mut world.network.random;
         // In a large cluster, the Nodes that are neither hosts nor witnesses are idle.
         world.controller.small_cluster = if random.random() { 0 } else { 64 };
+        let replicas = world.machines.iter().filter(|_| random.random_ratio(1, 3));
+        world.controller.replica_hosts = replicas.map(|machine| machine.name.clone()).collect();
         let oldest_release = [
             Release::First,
             Release::Second,

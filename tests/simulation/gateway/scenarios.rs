@@ -589,3 +589,39 @@ fn an_invented_lease_captures_no_ip_and_is_reported_until_a_label_ends_it() {
     world.pin_ip(0, 1);
     world.expect_within(3_000, "the move", |it| it.find_host(0) == Some(1));
 }
+
+#[test]
+fn the_replicas_nodes_are_the_last_witnesses() {
+    for (nodes, expected) in [
+        (8, &[3, 4, 5, 6, 7][..]),
+        (6, &[0, 1, 3, 4, 5]),
+        (3, &[0, 1, 2]),
+    ] {
+        let mut world = start(nodes, Release::Current);
+        world.controller.replica_hosts = ["n0", "n1", "n2"].map(Into::into).into();
+        world.run_for(10_000);
+
+        let sets = world.controller.ledger.witnesses().unwrap().sets.clone();
+        let mut members: Vec<_> = sets[0]
+            .members
+            .iter()
+            .map(|it| it.node.to_string())
+            .collect();
+        members.sort();
+        let expected: Vec<_> = expected.iter().map(|node| format!("n{node}")).collect();
+        assert_eq!((sets.len(), members), (1, expected));
+
+        world.change_leader();
+        world.run_for(10_000);
+        assert_eq!(world.controller.ledger.witnesses().unwrap().sets, sets);
+
+        // On three Nodes, the quorum takes the witnesses' majority with it.
+        world.impair_controller(ControllerFault::NoLeader, FOREVER);
+        world.power_off(0..2);
+        world.run_for(20_000);
+        assert_eq!(
+            world.machines[nodes - 1].passing_ips().is_empty(),
+            nodes == 3
+        );
+    }
+}
