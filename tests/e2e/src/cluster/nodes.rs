@@ -32,7 +32,7 @@ pub struct Cluster {
     /// The logs and the kubeconfigs. Nodes see it as `/run/cluster`.
     pub directory: PathBuf,
     _scheduler: Server,
-    _dns: Server,
+    dns: Server,
 }
 
 impl Deref for Cluster {
@@ -67,11 +67,15 @@ impl Cluster {
         users.extend(names.iter().map(|name| (name.as_str(), "system:nodes")));
         // Pods recognise the API server by this certificate.
         let authority = format!("--root-ca-file={}", directory.join(CERTIFICATE).display());
+        let mut manager = vec![authority.as_str()];
+        if !directory.join("default-timers").exists() {
+            manager.push("--node-monitor-grace-period=25s");
+        }
         let setup = Setup {
             directory: directory.clone(),
             addresses: ["127.0.0.1:2379", "127.0.0.1:2380", api_server].map(str::to_owned),
             users: &users,
-            manager: &[&authority, "--node-monitor-grace-period=25s"],
+            manager: &manager,
         };
         let control_plane = ControlPlane::start(setup).expect("a control plane");
         let server = |name: &str, args: &[&str]| {
@@ -88,7 +92,7 @@ impl Cluster {
                 "kube-scheduler",
                 &[&scheduler, "--leader-elect=false", "--secure-port=0"],
             ),
-            _dns: server("coredns", &["-conf", &format!("{SCRIPTS}/Corefile")]),
+            dns: server("coredns", &["-conf", &format!("{SCRIPTS}/Corefile")]),
             control_plane,
             nodes: Default::default(),
             directory,
@@ -228,6 +232,23 @@ impl Cluster {
         let mut node = self.nodes[number - 1].take().expect("it has power");
         node.kill().expect("it can be killed");
         node.wait().expect("it can be waited for");
+    }
+
+    /// Shuts a Node down as systemd does, unless the kubelet is set up to report that: the kubelet
+    /// stops, and then every container gets SIGTERM.
+    #[track_caller]
+    pub fn shut_down(&mut self, number: usize) {
+        let script = "pkill -STOP -x kubelet
+            for task in $(ctr -n k8s.io task ls -q); do ctr -n k8s.io task kill -s TERM $task & done; wait
+            timeout 10 bash -c 'while pgrep -x holdfast; do sleep 0.1; done' || true";
+        self.on(number, script).expect(0);
+        self.cut_power(number);
+    }
+
+    /// While DNS is off, lookups hang, as they do when its Pod's Node is dead.
+    pub fn set_dns_power(&self, is_on: bool) {
+        let signal = if is_on { "-CONT" } else { "-STOP" };
+        run(Command::new("kill").args([signal, &self.dns.id().to_string()])).expect(0);
     }
 
     /// Empties the disk of a Node that has no power.

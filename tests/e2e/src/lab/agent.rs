@@ -134,6 +134,13 @@ impl Agent {
         fs::remove_dir_all(self.path("run")).expect("removes");
     }
 
+    /// Makes its next start look like a new boot, and returns the present ID.
+    pub fn remove_boot_id(&self) -> String {
+        let id = fs::read_to_string(self.path("run/boot")).expect("it has one");
+        fs::remove_file(self.path("run/boot")).expect("removes");
+        id
+    }
+
     /// Makes it stop itself when it next reaches a step.
     pub fn stop_at(&self, step: &str) {
         fs::write(self.path(&format!("run/stop-at-{step}")), "").expect("writes");

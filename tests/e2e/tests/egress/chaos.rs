@@ -340,8 +340,6 @@ impl Run<'_> {
 
         assert_eq!(self.datagrams.state().misdelivered.first(), None);
         expect_ready(self.lab, "second", "True");
-        // After a power cut, the IP waits for the long lease of the previous boot.
-        floating::await_long_lease(self.lab);
         floating::expect_working(self.lab, Pod(self.floating_node, 'b'));
         self.lab.judge();
         *self.lab.floating_nodes.lock() = vec![self.floating_node];

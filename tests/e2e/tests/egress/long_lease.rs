@@ -1,8 +1,9 @@
 //! Floating IPs while their Node has no agent. `floating` has the case that waits for the expiry.
 
 use std::net::{SocketAddr, UdpSocket};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
+use holdfast_api::gateway::LONG_LEASE;
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::floating::{
     FLOATING, HOMES, create_set, expect_inbound, expect_long_lease, expect_reason, expect_working,
@@ -233,4 +234,49 @@ pub fn routes_outlast_a_crash(lab: &mut Lab) {
     lab.main_egress_on(2);
     lab.agent(2).expect_renewals(4);
     flows.expect_no_loss();
+}
+
+/// Three of the four witnesses die with the quorum.
+pub fn keep_carries_it_through_the_loss_of_the_quorum_and_the_witnesses(lab: &mut Lab) {
+    lab.agent(2).start(&["--lease-without-quorum=keep"], &[]);
+    lab.expect_sessions();
+    create_set(lab);
+    let flows = start_flows(start_pod(lab, 2));
+
+    let leader = lab.replicas.group.leader();
+    for replica in [leader, (leader + 1) % 3] {
+        lab.replicas.kill(replica);
+    }
+    for node in [1, 3, 4] {
+        lab.agent(node).power_off();
+    }
+    lab.observer.watch_for(LONG_LEASE + 2 * LEASE);
+
+    lab.revive();
+    flows.expect_no_loss();
+}
+
+pub fn a_reboot_ends_the_restart_lease_and_a_wiped_run_directory_does_not(lab: &mut Lab) {
+    create_set(lab);
+    let home = start_pod(lab, 2);
+    lab.agent(2).terminate();
+    assert!(read_long_timer(2) > 290);
+
+    let boot = lab.agent(2).remove_boot_id();
+    lab.agent(2).heal();
+    until(
+        "the agent is refused",
+        || lab.agent(2).get("/readyz"),
+        |answer| answer.contains("an earlier boot"),
+    );
+    assert!(read_long_timer(2) > 240);
+    expect_inbound(Outside, home, Outside.addresses());
+
+    assert_ne!(lab.agent(2).remove_boot_id(), boot);
+    lab.agent(2).power_off();
+    let began = Instant::now();
+    lab.revive();
+    expect_working(lab, home);
+    print!("back after {:.1?} ", began.elapsed());
+    assert!(began.elapsed() < Duration::from_secs(10));
 }

@@ -47,6 +47,9 @@ pub fn every_ip_passes_what_a_plain_snat_passes(lab: &mut Lab) {
 }
 
 fn run_seed(lab: &mut Lab, random: &mut StdRng) {
+    let mut faults = FAULTS;
+    faults.shuffle(random);
+
     // A leader remembers the faults of the previous seed, and would back off.
     lab.replace_leader();
 
@@ -58,8 +61,6 @@ fn run_seed(lab: &mut Lab, random: &mut StdRng) {
         subject.assert_reference_works();
     }
 
-    let mut faults = FAULTS;
-    faults.shuffle(random);
     for fault in &faults[..FAULTS_PER_SEED] {
         let (host, script, undo) = fault.choose_scripts(lab, &site, random);
         expect_recovery(lab, &subjects, |lab| lab.change(host, &script, &undo));

@@ -10,6 +10,7 @@ use holdfast_e2e::lab::host::Host::{self, Outside, Pod};
 use holdfast_e2e::lab::host::{MAIN, NODES, PARTNER, V4, V6, ip, of_pools};
 use holdfast_e2e::lab::objects::{POOLS, condition};
 use holdfast_e2e::lab::route::{PORT, Route};
+use holdfast_e2e::lab::wait::until;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use serde_json::json;
@@ -77,6 +78,16 @@ pub fn create_all(lab: &Lab, site: &Site, random: &mut StdRng) -> Vec<Subject> {
         objects.delete(Kind::Pod, &pod.to_string());
         start_pod(lab, &format!("db-{pod}"), pod, POOLS, addresses);
         subjects.extend(addresses.map(|address| Subject::Floating { pod, address }));
+    }
+
+    // These Pods had their IPs before their objects existed, which no kubelet allows.
+    for subject in &subjects {
+        until(
+            "the IP is hosted",
+            || subject.read_status(lab),
+            Result::is_ok,
+        )
+        .expect("it is");
     }
     subjects
 }

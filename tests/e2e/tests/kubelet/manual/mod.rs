@@ -6,6 +6,7 @@
 mod egress;
 mod install;
 pub mod kind;
+pub mod power;
 pub mod quick_start;
 
 use std::io::{BufRead, BufReader, Write};
