@@ -274,18 +274,8 @@ impl Term {
             };
 
             let now = Instant::now();
-            let speakers = gateway.view.take_changed_speakers().into_iter();
-            let speakers =
-                speakers.map(|node| Input::Speaker(node.clone(), gateway.view.speaker(&node)));
             let newest = *revisions.borrow_and_update();
-            let unready = gateway
-                .view
-                .take_unready_networks()
-                .map(Input::UnreadyNetworks);
-            let changes = speakers.chain(unready).chain(
-                self.has_relevant_change(revision, newest)
-                    .then_some(Input::LedgerChanged),
-            );
+            let changes = self.take_changes(revision, newest);
             revision = newest;
 
             let queued = (0..requests.len()).map_while(|_| requests.try_recv().ok());
@@ -347,6 +337,19 @@ impl Term {
         }
 
         self.clear_gauges();
+    }
+
+    /// What has changed in the view, and in the ledger between two revisions.
+    fn take_changes(&self, after: Revision, newest: Revision) -> impl Iterator<Item = Input> {
+        let view = &self.gateway.view;
+        let speakers = view.take_changed_speakers().into_iter();
+        let speakers = speakers.map(|node| Input::Speaker(node.clone(), view.speaker(&node)));
+
+        let unready = view.take_unready_networks().map(Input::UnreadyNetworks);
+        let ledger = self
+            .has_relevant_change(after, newest)
+            .then_some(Input::LedgerChanged);
+        speakers.chain(unready).chain(ledger)
     }
 
     fn handle_request(&self, coordinator: &mut Coordinator, request: Request) {

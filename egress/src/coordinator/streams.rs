@@ -87,7 +87,7 @@ impl Coordinator {
             return;
         };
         let answer = self.open_stream(stream, hello, now);
-        if let StreamOutput::Refuse(_) = answer {
+        if !matches!(answer, StreamOutput::Welcome(_)) {
             self.admission.end_admission(node);
         }
         self.outputs.push(Output::Stream(stream, answer));
@@ -113,7 +113,12 @@ impl Coordinator {
             self.sessions.witnesses.record_identity(&node, &identity);
         }
         let Some(lease) = self.sessions.open_stream(&node, identity, is_fresh, now) else {
-            return refuse_rival(&node);
+            // The agent opens a fresh stream at once, which may prove a reboot.
+            return if is_fresh {
+                refuse_rival(&node)
+            } else {
+                StreamOutput::Close
+            };
         };
         self.routes.reset_node(&node);
         self.bgp.mark_unsent(&node);

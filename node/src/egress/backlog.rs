@@ -27,6 +27,7 @@ const MAP_CHANGES_MAX: u32 = 8;
 const LINGER: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Backlog {
     orders: Vec<v1::NodeOrder>,
     is_urgent: bool,

@@ -216,7 +216,10 @@ impl Plan<'_> {
 
         let mut scoped = v1::ScopedFaults::default();
         scoped.pools_without_tunnel = without_tunnel.map(|pool| pool.name.clone()).collect();
-        scoped.tunnel = faults.find(Scope::Tunnel).unwrap_or_default().to_owned();
+        scoped.tunnel = faults
+            .find(Scope::Tunnel)
+            .map(String::from)
+            .unwrap_or_default();
         scoped.ips = faults
             .list_ips()
             .map(|(address, why)| (address.to_string(), why.to_owned()))

@@ -26,9 +26,9 @@ use crate::controller::{Controller, Replicas};
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum backoff of an agent that has no lease to keep.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// The same while the replica is down, for which an attempt costs nothing. After a power cut, every IP
-/// waits for this.
-const DOWN_BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The delay of such an agent while the replica is down, for which an attempt costs nothing. After a
+/// power cut, every IP waits for this.
+const DOWN_DELAY: Duration = Duration::from_millis(500);
 /// A stream has no other replica to try, so it waits for its TLS handshake as long as the replica
 /// does.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -119,7 +119,7 @@ async fn maintain_stream(
     loop {
         let (in_use, dropped) = oneshot::channel();
         let mut pause = Duration::ZERO;
-        let mut backoff_max = BACKOFF_MAX;
+        let mut is_down = false;
         let began = Instant::now();
         match open_stream(&replica, &controller, in_use, &accepted).await {
             Ok(leader) => {
@@ -128,7 +128,7 @@ async fn maintain_stream(
                 dropped.await.ok();
                 accepted.fetch_sub(1, Ordering::Relaxed);
             }
-            Err(status) if is_replica_down(&status) => backoff_max = DOWN_BACKOFF_MAX,
+            Err(status) if is_replica_down(&status) => is_down = true,
             Err(status)
                 if matches!(
                     status.code(),
@@ -143,7 +143,8 @@ async fn maintain_stream(
         // A stream that has waited long for a follower to lead was no failure.
         failing_since = failing_since
             .filter(|_| began.elapsed() < BACKOFF_MAX)
-            .or(Some(Instant::now()));
+            .or(Some(Instant::now()))
+            .filter(|_| !is_down);
         let (is_idle, is_new) = {
             let readings = state.readings();
             (
@@ -151,12 +152,10 @@ async fn maintain_stream(
                 readings.lease_end.is_none() && !readings.has_inherited,
             )
         };
-        let backoff = failing_since
-            .filter(|_| is_new || is_idle)
-            .map_or(Duration::ZERO, |since| {
-                backoff(since.elapsed(), backoff_max)
-            });
-        tokio::time::sleep(pause.max(backoff).max(reconnect_pause(is_idle))).await;
+        if is_new || is_idle {
+            pause = pause.max(failing_since.map_or(DOWN_DELAY, |since| backoff(since.elapsed())));
+        }
+        tokio::time::sleep(pause.max(reconnect_pause(is_idle))).await;
     }
 }
 
@@ -175,10 +174,10 @@ fn is_replica_down(status: &Status) -> bool {
 }
 
 /// Each attempt costs a TLS handshake, and thousands of agents may be refused or time out at once.
-fn backoff(failing_for: Duration, max: Duration) -> Duration {
+fn backoff(failing_for: Duration) -> Duration {
     ExponentialBackoff {
         min: Duration::ZERO,
-        max,
+        max: BACKOFF_MAX,
         jitter: 0.5,
     }
     .clamp_and_jitter(failing_for / 2)

@@ -66,7 +66,8 @@ pub struct ControlPlane {
     address: String,
     /// The administrator's kubeconfig.
     kubeconfig: PathBuf,
-    manager: Server,
+    manager: Mutex<Server>,
+    manager_args: Vec<String>,
     /// `None` while it is stopped.
     api_server: Mutex<Option<Server>>,
     /// Whether the API server was ever stopped.
@@ -202,7 +203,8 @@ impl ControlPlane {
             etcd_peer,
             address: api,
             kubeconfig,
-            manager,
+            manager: Mutex::new(manager),
+            manager_args,
             api_server: Mutex::new(Some(api_server)),
             restarted: AtomicBool::new(false),
             base: Once::new(),
@@ -367,6 +369,15 @@ impl ControlPlane {
         *self.api_server.lock() = Some(server);
     }
 
+    /// Restarts the controllers, as a power cut of the control plane does.
+    pub fn restart_manager(&self) {
+        let mut command = Command::new(tool("kube-controller-manager"));
+        let log = self.directory.join("kube-controller-manager-again.log");
+        self.manager
+            .lock()
+            .replace(|| Server::start(command.args(&self.manager_args), &log));
+    }
+
     /// Makes etcd forget all earlier versions, so that no watch can resume from one.
     pub fn compact_etcd(&self) {
         self.ask_etcd(
@@ -472,7 +483,7 @@ impl ControlPlane {
         let api_server = self.api_server.lock().as_ref().map(Server::id);
         let servers = api_server
             .into_iter()
-            .chain([self.manager.id(), self.etcd.lock().id()]);
+            .chain([self.manager.lock().id(), self.etcd.lock().id()]);
         servers.map(most_memory_of).sum()
     }
 

@@ -106,6 +106,8 @@ pub struct Machine {
     pub hand_over_max: Option<u32>,
     pub inbox: Vec<v1::PeerMessage>,
     stream: Option<u64>,
+    /// Whether its next stream was opened before the replica led.
+    has_waited_for_leader: bool,
     next_connect: Option<Instant>,
     next_probe: Option<Instant>,
 }
@@ -261,6 +263,7 @@ impl Machine {
             self.next_probe = Some(now + Duration::from_secs(1));
             self.stimulate(Stimulus::Probe, network);
         }
+        self.has_waited_for_leader |= term.is_none();
         if let Some(term) = term.filter(|_| self.has_agent() && Some(now) >= self.next_connect) {
             self.connect(term, network);
         }
@@ -333,7 +336,7 @@ impl Machine {
                     agent,
                     pod_uid: Some(self.name.to_string()),
                     node_uid: None,
-                    is_fresh: true,
+                    is_fresh: !std::mem::take(&mut self.has_waited_for_leader),
                 },
             );
         }
@@ -477,7 +480,7 @@ impl Machine {
                 Effect::Exit => {
                     return match self.stop {
                         Some(StopCause::PodDeleted | StopCause::FailedProbe) => {
-                            self.kill_agent(network)
+                            self.kill_agent(network);
                         }
                         _ => self.cut_power(network),
                     };

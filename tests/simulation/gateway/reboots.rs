@@ -179,7 +179,8 @@ fn every_ip_returns_after_all_nodes_have_stopped_in_any_order() {
                 0 => world.cut_power(node, FOREVER),
                 1 => world.machines[node].stop_agent(StopCause::Shutdown, &mut world.network),
                 _ => {
-                    world.machines[node].stop_agent(StopCause::ReportedShutdown, &mut world.network)
+                    world.machines[node]
+                        .stop_agent(StopCause::ReportedShutdown, &mut world.network);
                 }
             }
             if world.network.random.random() {

@@ -9,7 +9,7 @@ use holdfast_e2e::fault_cluster::FaultCluster;
 use holdfast_statemachine::codec::{self, Kind};
 use holdfast_statemachine::rules::{NEWEST, Rules};
 use holdfast_statemachine::set_aside::SetAsideReason;
-use holdfast_statemachine::{Outcome, Rejection, Source};
+use holdfast_statemachine::{Action, Outcome, Rejection, Source};
 use holdfast_test_support::eventually;
 use holdfast_test_support::requests::{grant, only, propose, put_pool};
 use rustix::process::Signal;

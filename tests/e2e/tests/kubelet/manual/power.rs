@@ -221,7 +221,10 @@ fn run_outage(cluster: &mut Cluster, outage: &Outage) {
 
 fn start_part(cluster: &mut Cluster, part: Part) {
     match part {
-        Part::ControlPlane => cluster.start_api_server(),
+        Part::ControlPlane => {
+            cluster.start_api_server();
+            cluster.restart_manager();
+        }
         Part::Dns => cluster.set_dns_power(true),
         Part::Node(number) => cluster.power_on(number),
     }
@@ -316,9 +319,11 @@ fn await_start(cluster: &Cluster, selector: &str, after: Timestamp) -> Timestamp
     .expect("it has")
 }
 
-/// When a leader has first listed the Pods after this time, by the replicas' logs.
+/// When a leader has first listed the Pods after this time, by the replicas' logs. It keeps those and
+/// the agents' logs, because the disks are removed.
 fn find_first_listing(cluster: &Cluster, after: Timestamp) -> Option<Timestamp> {
-    let script = r#"grep -h '"message":"listed","kind":"Pod"' node*/disk/log/pods/holdfast_holdfast-[0-9]_*/*/*.log"#;
+    let script = r#"grep '' node*/disk/log/pods/holdfast_*/*/*.log | sed 's|/[^:]*:| |' | sort -k 2 > holdfast.log
+        grep '"message":"listed","kind":"Pod"' holdfast.log"#;
     let lines = cluster.shell(&cluster.directory, script).expect(0).out;
 
     let times = lines.lines().map(|line| {
