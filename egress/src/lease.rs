@@ -135,6 +135,8 @@ struct Stream {
     identity: Identity,
     /// Whether the session is that of an earlier boot, whose end no report has proven yet.
     needs_reboot_proof: bool,
+    /// As in `ReportExtension`.
+    earlier_epochs: BTreeMap<IpAddr, u64>,
     /// The regular lease duration, as sent in the `Welcome`.
     lease: Duration,
     /// Whether the agent's reports lack the witness fields.
@@ -434,6 +436,7 @@ impl Agent {
             return false;
         };
         stream.is_of_earlier_release = report.witness.is_none();
+        stream.record_earlier_epochs(extension);
         self.error = report.trouble;
         self.ignores_vlans = !report.supports_vlans;
         self.ignores_floating_ips = report.floating_digest.is_none();

@@ -339,7 +339,7 @@ impl Term {
         self.clear_gauges();
     }
 
-    /// What has changed in the view, and in the ledger between two revisions.
+    /// Takes the view's changes, and those of the ledger between two revisions.
     fn take_changes(&self, after: Revision, newest: Revision) -> impl Iterator<Item = Input> {
         let view = &self.gateway.view;
         let speakers = view.take_changed_speakers().into_iter();

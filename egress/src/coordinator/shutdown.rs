@@ -25,21 +25,27 @@ impl Coordinator {
         &mut self,
         node: &Name,
         report: &mut v1::NodeReport,
+        extension: &v1::ReportExtension,
         is_pod_running: impl Fn(&str) -> bool,
         now: Instant,
     ) -> Option<StopPlan> {
-        // An agent that asks for no restart lease is being uninstalled.
-        if report.last_lease_ms? == 0 {
-            return Some(StopPlan::Release);
+        // An agent that asks for no restart lease at all is being uninstalled.
+        let wants_move = report.last_lease_ms? == 0;
+        if wants_move {
+            if extension.floating_restart_lease_ms == 0 {
+                return Some(StopPlan::Release);
+            }
+            report.last_lease_ms = Some(extension.floating_restart_lease_ms);
         }
+
         let agent = self.sessions.agents.get_mut(node)?;
         let stream = self.streams.get_mut(node)?;
         let uid = stream.pod_uid.clone().unwrap_or_default();
 
-        // The first plan stands, also an earlier leader's: the agent may have acted on it.
+        // What an earlier leader has decided stands, because the agent may have acted on it.
+        let is_moving = wants_move || agent.state() == Some(&SessionState::Withdrawn);
         let stop = stream.stop.get_or_insert_with(|| match agent.state() {
             Some(SessionState::Restarting { .. }) => Stop::Decided(StopPlan::Restart),
-            Some(SessionState::Withdrawn) => Stop::Decided(StopPlan::KeepFloatingIps),
             _ => {
                 agent.expect_stop();
                 self.pod_reads.push((node.clone(), uid.clone()));
@@ -50,32 +56,24 @@ impl Coordinator {
             Stop::Decided(plan) => return Some(plan),
             Stop::Read(evidence) => evidence,
             Stop::Reading(deadline) if now >= deadline => Evidence::default(),
+            Stop::Reading(_) if is_moving => return Some(StopPlan::Undecided),
             Stop::Reading(_) => {
                 report.last_lease_ms = None;
                 return None;
             }
         };
 
-        let plan = self.choose_stop_plan(node, evidence, is_pod_running(&uid));
+        // The watch may lag, so what it shows moves only egress IPs.
+        let plan = match evidence.is_pod_running {
+            _ if evidence.is_node_shutting_down => StopPlan::Release,
+            Some(true) => StopPlan::KeepFloatingIps,
+            None if is_pod_running(&uid) => StopPlan::RestartFloatingIps,
+            _ if is_moving || self.is_node_leaving(node) => StopPlan::RestartFloatingIps,
+            _ => StopPlan::Restart,
+        };
         info!(%node, ?evidence, ?plan, "an agent stops");
         self.streams.get_mut(node)?.stop = Some(Stop::Decided(plan));
         Some(plan)
-    }
-
-    /// The watch may lag, so what it shows moves only egress IPs.
-    fn choose_stop_plan(
-        &self,
-        node: &Name,
-        evidence: Evidence,
-        is_listed_as_running: bool,
-    ) -> StopPlan {
-        match evidence.is_pod_running {
-            _ if evidence.is_node_shutting_down => StopPlan::Release,
-            Some(true) => StopPlan::KeepFloatingIps,
-            None if is_listed_as_running => StopPlan::RestartFloatingIps,
-            _ if self.is_node_leaving(node) => StopPlan::RestartFloatingIps,
-            _ => StopPlan::Restart,
-        }
     }
 
     fn is_node_leaving(&self, node: &Name) -> bool {

@@ -22,7 +22,7 @@ pub(super) struct Stream {
     pub(super) is_delegated: bool,
 }
 
-/// How far an agent's stop is decided.
+/// The progress of the decision on an agent's stop.
 #[derive(Clone, Copy)]
 pub(super) enum Stop {
     /// Its Pod and its Node are being read, at most until this time.
@@ -31,7 +31,7 @@ pub(super) enum Stop {
     Decided(StopPlan),
 }
 
-/// What the API server says about a stopping agent.
+/// The results of reading a stopping agent's Pod and Node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Evidence {
     /// Whether its Pod exists and is not being deleted. `None` if the read has failed.

@@ -182,7 +182,7 @@ impl Coordinator {
             return self.close_stream(node);
         }
 
-        let stop = self.plan_stop(node, &mut report, is_pod_running, now);
+        let stop = self.plan_stop(node, &mut report, &extension, is_pod_running, now);
         if self
             .placements
             .nodes

@@ -1,11 +1,13 @@
 //! Decides whether an agent may take over what another boot under its Node's name has left.
 //! `egress/FENCING.md` has the safety argument.
 
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_api::gateway::parse_first_boot;
 use holdfast_api::v1;
 use holdfast_statemachine::Name;
+use holdfast_statemachine::session::Session;
 use tracing::info;
 
 use super::{Agent, Identity, Stream};
@@ -14,7 +16,25 @@ fn is_reboot(before: &Name, now: &Name) -> bool {
     before != now && parse_first_boot(before) == parse_first_boot(now)
 }
 
+impl Stream {
+    pub(super) fn record_earlier_epochs(&mut self, extension: &v1::ReportExtension) {
+        let listed = extension.earlier_epochs.iter().take(Session::HOLDS_MAX);
+        let parsed = listed.filter_map(|(address, epoch)| Some((address.parse().ok()?, *epoch)));
+        if self.earlier_epochs.is_empty() {
+            self.earlier_epochs = parsed.collect();
+        }
+    }
+}
+
 impl Agent {
+    /// Whether its machine had this very placement before. Every move changes the epoch, so no other
+    /// Node has been assigned the IP since.
+    pub fn had_placement(&self, address: IpAddr, epoch: u64) -> bool {
+        let stream = self.stream.as_ref();
+        epoch != 0
+            && stream.is_some_and(|stream| stream.earlier_epochs.get(&address) == Some(&epoch))
+    }
+
     /// Returns the stream's lease duration, or `None` while another machine or boot of this name
     /// may hold a lease. Another boot of the same machine is admitted, to prove that it has none.
     ///
@@ -34,8 +54,7 @@ impl Agent {
         let rival = session.filter(|boot| !is_free && **boot != identity.boot);
 
         // A boot that still reports has not ended, whatever a clone of its machine claims.
-        let is_reporting =
-            self.has_stream() && self.last_heartbeat.is_some_and(|at| now < at + lease / 3);
+        let is_reporting = self.last_heartbeat.is_some_and(|at| now < at + lease / 3);
         if rival.is_some_and(|rival| is_reporting || !is_reboot(rival, &identity.boot)) {
             return None;
         }

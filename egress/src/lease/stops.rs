@@ -23,6 +23,8 @@ pub enum StopPlan {
     RestartFloatingIps,
     /// The floating IPs, under the lease that they have.
     KeepFloatingIps,
+    /// The egress IPs move, and the agent waits for the decision on its floating IPs.
+    Undecided,
     Release,
 }
 
@@ -44,7 +46,7 @@ impl Agent {
     pub fn keeps_floating_ips(&self) -> bool {
         let is_planned = matches!(
             self.stop,
-            Some(StopPlan::RestartFloatingIps | StopPlan::KeepFloatingIps)
+            Some(StopPlan::RestartFloatingIps | StopPlan::KeepFloatingIps | StopPlan::Undecided)
         );
         is_planned && self.error.is_empty()
     }

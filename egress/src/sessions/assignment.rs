@@ -369,7 +369,8 @@ impl Sessions {
         }
 
         // Two Nodes must never answer for one IP, and a Node that has not reported may have any.
-        if let Some(other) = other_holder.or(inputs.unreported) {
+        let is_returning = agent.had_placement(item.address, item.assignment.epoch);
+        if let Some(other) = other_holder.or(inputs.unreported.filter(|_| !is_returning)) {
             return Some(
                 self.explain_silence(other)
                     .unwrap_or_else(|| format!("Node {other} may still host it")),

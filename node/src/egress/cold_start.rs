@@ -59,7 +59,6 @@ impl ColdStart {
         let checkpoint = fs::read(&file)
             .ok()
             .and_then(|bytes| v1::NodeOrder::decode(&*bytes).ok());
-        let checkpoint = checkpoint.filter(|order| order.topology.is_some());
         thread::Builder::new()
             .name("checkpoint".to_owned())
             .spawn(move || run_checkpoint_writer(&file, &queue))?;
@@ -72,17 +71,27 @@ impl ColdStart {
         })
     }
 
+    /// The epoch of each IP that the Node was assigned, as far as the disk knows.
+    pub(super) fn list_epochs(&self) -> impl Iterator<Item = (String, u64)> {
+        let saved = self.checkpoint.iter().flat_map(|order| &order.assignments);
+        let items = saved.flat_map(|assignments| &assignments.items);
+        items.map(|item| (item.address.clone(), item.epoch))
+    }
+
     /// Removes the checkpoint. An agent without the gateway would let it go stale.
     pub fn remove_checkpoint(directory: &Directory) -> io::Result<()> {
         files::remove_if_exists(&checkpoint_path(directory))
     }
 
     /// Brings the checkpoint up to date with a leader's orders. A Node whose journal is empty needs
-    /// none.
+    /// only the epochs of its IPs.
     pub(super) fn save_checkpoint(&mut self, orders: &DesiredState) {
         let has_records = fs::read_dir(self.directory.journal())
             .is_ok_and(|mut records| records.next().is_some());
-        let checkpoint = has_records.then(|| build_checkpoint(&self.node, orders));
+        let mut checkpoint = has_records.then(|| build_checkpoint(&self.node, orders));
+        if let Some(epochs) = build_epochs(orders) {
+            checkpoint.get_or_insert_default().assignments = Some(epochs);
+        }
         if checkpoint == self.checkpoint {
             return;
         }
@@ -138,7 +147,10 @@ impl ColdStart {
         journal: &[Record],
         options: &GatewayOptions,
     ) -> Option<DesiredState> {
-        let checkpoint = self.checkpoint.as_ref().filter(|_| !journal.is_empty())?;
+        let checkpoint = self
+            .checkpoint
+            .as_ref()
+            .filter(|order| order.topology.is_some() && !journal.is_empty())?;
         let listed: HashMap<IpAddr, _> =
             key_by_address(&checkpoint.routes, |route| &route.address).collect();
         let mut routes = Vec::new();
@@ -211,6 +223,26 @@ fn build_checkpoint(node: &str, orders: &DesiredState) -> v1::NodeOrder {
         routes,
         ..v1::NodeOrder::default()
     }
+}
+
+/// `None` if the Node has no IP of a pool.
+fn build_epochs(orders: &DesiredState) -> Option<v1::Assignments> {
+    let placed = orders
+        .assignments
+        .values()
+        .filter(|assignment| assignment.epoch != 0);
+    let items: Vec<_> = placed
+        .map(|assignment| v1::Assignment {
+            address: assignment.address.clone(),
+            epoch: assignment.epoch,
+            ..v1::Assignment::default()
+        })
+        .collect();
+
+    (!items.is_empty()).then(|| v1::Assignments {
+        items,
+        ..v1::Assignments::default()
+    })
 }
 
 /// The result drops the traffic that would use an egress IP, and does not change in a failover.

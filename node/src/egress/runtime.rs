@@ -63,8 +63,8 @@ impl Runtime {
                     Input::Welcome(leader.insert(next).welcome, self.state.readings().routes.clone())
                 }
                 last_lease = &mut self.stop, if !self.stop.is_terminated() => {
-                    let may_keep_ips = !self.state.readings().has_no_restart_helper;
-                    Input::Stop(last_lease.ok().filter(|_| may_keep_ips).unwrap_or_default())
+                    session.has_no_restart_helper = self.state.readings().has_no_restart_helper;
+                    Input::Stop(last_lease.unwrap_or_default())
                 }
                 () = sleep_until(session.next_timer().into()) => {
                     self.peers.bind_to_tunnel();

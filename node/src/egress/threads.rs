@@ -77,6 +77,7 @@ pub async fn run(
         events: to_plane.clone(),
     };
     let node = controller.agent.node.clone();
+    let earlier_epochs = cold_start.list_epochs().collect();
     let plane = DataPlane::open(
         node,
         options.clone(),
@@ -98,7 +99,7 @@ pub async fn run(
         let leaders = open_streams(&controller, &state);
         let peers = Peers::open()?;
         let stop = stop_receiver;
-        let session = Session::new(
+        let mut session = Session::new(
             options,
             floating,
             fence,
@@ -107,6 +108,7 @@ pub async fn run(
             rand::random(),
             Instant::now(),
         );
+        session.earlier_epochs = earlier_epochs;
         let runtime = Runtime {
             leaders,
             peers,

@@ -101,11 +101,13 @@ pub(super) use pack_struct;
 /// Implements [`Pack`] for an enum. Each variant gets a number.
 macro_rules! pack_enum {
     ($name:ident { $(
+        $( #[$condition:meta] )?
         $tag:literal => $variant:ident $( ( $( $item:ident: $item_how:ident ),* ) )? $( { $( $field:ident: $how:ident ),* } )?,
     )* }) => {
         impl $crate::packed::Pack for $name {
             fn pack(&self, to: &mut $crate::packed::Packer<'_>) {
                 match self { $(
+                    $( #[$condition] )?
                     $name::$variant $( ( $( $item ),* ) )? $( { $( $field ),* } )? => {
                         to.plain::<u64>(&$tag);
                         $( $( to.$item_how($item); )* )?
@@ -116,7 +118,7 @@ macro_rules! pack_enum {
 
             fn unpack(from: &mut $crate::packed::Unpacker<'_>) -> $name {
                 match from.take::<u64>() {
-                    $( $tag => {
+                    $( $( #[$condition] )? $tag => {
                         $( $( let $item = from.take(); )* )?
                         $name::$variant $( ( $( $item ),* ) )? $( { $( $field: from.take() ),* } )?
                     } )*

@@ -100,6 +100,8 @@ pack_enum!(SetAsideReason {
     6 => PoolChange,
     7 => InUse,
     8 => Unknown,
+    #[cfg(feature = "next-rules")]
+    9 => Remark,
 });
 
 impl Pack for ConfirmedRow {

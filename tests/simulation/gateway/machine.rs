@@ -86,6 +86,11 @@ pub struct Machine {
     boot_id: Option<Name>,
     pub first_boot: Option<Name>,
     boot_ids: u32,
+    /// The epochs of its IPs on the disk, and when the agent started.
+    saved_epochs: Vec<(String, u64)>,
+    earlier_epochs: Vec<(String, u64)>,
+    /// Whether one of its routers lacks graceful restart.
+    pub has_no_restart_helper: bool,
     process: Option<Process>,
     /// The release of the agent that started last. Its rules stay in the kernel when it stops.
     pub last_release: Release,
@@ -201,6 +206,7 @@ impl Machine {
         };
         self.cut_power(network);
         self.first_boot = None;
+        self.saved_epochs.clear();
         previous
     }
 
@@ -298,6 +304,7 @@ impl Machine {
         self.last_release = self.release;
         self.stop = None;
         self.inbox.clear();
+        self.earlier_epochs.clone_from(&self.saved_epochs);
         self.write_boot_id();
     }
 
@@ -398,6 +405,15 @@ impl Machine {
                     return Some(Stimulus::Welcome(welcome));
                 }
                 (_, StreamOutput::Order(order)) => {
+                    if let Some(assignments) = order
+                        .assignments
+                        .as_ref()
+                        .filter(|_| self.last_release == Release::Current)
+                    {
+                        let items = assignments.items.iter();
+                        self.saved_epochs =
+                            items.map(|it| (it.address.clone(), it.epoch)).collect();
+                    }
                     extension.may_stop_without_restart_lease &=
                         self.last_release == Release::Current;
                     if self.last_release >= Release::Sixth {
@@ -447,7 +463,17 @@ impl Machine {
             match effect {
                 Effect::Heartbeat(mut report) => {
                     let extension = extensions.next().filter(|_| release >= Release::Sixth);
-                    let extension = extension.unwrap_or_default();
+                    let mut extension = extension.unwrap_or_default();
+                    if release == Release::Current && report.obeyed == 0 {
+                        extension.earlier_epochs = self.earlier_epochs.iter().cloned().collect();
+                    }
+                    if let Some(millis) = report
+                        .last_lease_ms
+                        .as_mut()
+                        .filter(|_| self.has_no_restart_helper)
+                    {
+                        extension.floating_restart_lease_ms = std::mem::take(millis);
+                    }
                     report
                         .health
                         .iter_mut()

@@ -4,6 +4,7 @@
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
+use crate::api::egress_ip;
 use crate::controller::ControllerFault;
 use crate::floating::{HOST, LONG_WAIT, LONGEST_WAIT, NEXT, start_with_pod};
 use crate::floating_set::floating_ip;
@@ -15,7 +16,7 @@ use crate::world::World;
 /// A refusal, the proof, and two writes.
 const AT_ONCE: u64 = 3_000;
 
-/// What the previous boot leaves in the ledger: a session, a long lease, or restart leases.
+/// Ends of the previous boot, which leave in the ledger a session, a long lease, or restart leases.
 const ENDINGS: [fn(&mut World); 4] = [
     |_| {},
     |world| {
@@ -207,4 +208,35 @@ fn every_ip_returns_after_all_nodes_have_stopped_in_any_order() {
             nodes.all(|node| world.machines[usize::from(*node)].hosts_ip(floating_ip(*node)))
         });
     }
+}
+
+#[test]
+fn the_first_node_to_return_waits_for_no_witness() {
+    let mut world = start_with_pod();
+    (0..=HOST).for_each(|node| world.cut_power(node, FOREVER));
+    world.change_leader();
+    world.machines[HOST].faults.clear();
+
+    // The leader sends no routes until the silent Nodes are overdue.
+    world.expect_within(FAILOVER + AT_ONCE, "its IPs", |world| {
+        is_hosted(world) && world.machines[HOST].hosts_ip(egress_ip(0))
+    });
+}
+
+#[test]
+fn an_ip_that_has_been_elsewhere_meanwhile_waits_for_the_silent_nodes() {
+    let mut world = start_with_pod();
+    world.cut_power(HOST, FOREVER);
+    world.expect_within(2 * FAILOVER, "the failover", World::hosts_all_ips);
+    world.run_for(5_000);
+
+    // The other Nodes renew each other's leases, and the ledger gives the IP back.
+    (0..HOST).for_each(|node| world.add_fault(node, NodeFault::InMinority, FOREVER));
+    world.change_leader();
+    world.machines[HOST].faults.clear();
+    world.run_for(1_500);
+    assert!(world.pin_ip(0, HOST));
+
+    world.run_for(30_000);
+    assert!(is_hosted(&world) && !world.machines[HOST].hosts_ip(egress_ip(0)));
 }

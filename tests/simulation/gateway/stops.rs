@@ -153,3 +153,25 @@ fn only_a_reported_shutdown_frees_the_floating_ips() {
         expect_move(&mut world, wait);
     }
 }
+
+#[test]
+fn an_upgrade_leaves_five_minutes_where_the_egress_ips_must_move_under_any_leader() {
+    for offset in (0..1_200).step_by(100) {
+        for is_cordoned in [false, true] {
+            let mut world = start_with_pod();
+            world.api.edit_node(HOST).is_cordoned = is_cordoned;
+            world.machines[HOST].has_no_restart_helper = !is_cordoned;
+            world.run_for(2_000);
+
+            world.checker.kept_ip = Some((floating_ip(0), HOST));
+            world.add_fault(HOST, NodeFault::Down, FOREVER);
+            world.machines[HOST].terminate_agent(true, &mut world.network);
+            world.run_for(offset);
+            world.change_leader();
+
+            world.run_for(6_000);
+            assert_eq!(world.machines[HOST].passing_ips(), [floating_ip(0)]);
+            world.run_for(50_000);
+        }
+    }
+}

@@ -34,8 +34,24 @@ impl Session {
                 self.outputs.push(Output::Commit(None));
             }
         }
+
+        let mut extension = self.build_extension();
+        if self
+            .stream
+            .as_ref()
+            .is_some_and(|stream| !stream.has_granted)
+        {
+            extension.earlier_epochs = self.earlier_epochs.iter().cloned().collect();
+        }
+        if let Some(millis) = report
+            .last_lease_ms
+            .as_mut()
+            .filter(|_| self.has_no_restart_helper)
+        {
+            extension.floating_restart_lease_ms = std::mem::take(millis);
+        }
         self.outputs
-            .push(Output::Heartbeat(Box::new(report), self.build_extension()));
+            .push(Output::Heartbeat(Box::new(report), extension));
     }
 
     /// Returns the key of the regular lease.

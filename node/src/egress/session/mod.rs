@@ -102,7 +102,7 @@ struct Stream {
     grant: Option<(u32, Option<ShutdownAck>)>,
 }
 
-/// What the leader lets a stopping agent leave behind for the IPs that it still has.
+/// The leader's permission to exit, with the lease for the IPs that the Node keeps.
 #[derive(Clone, Copy, PartialEq)]
 enum ShutdownAck {
     WithRestartLease,
@@ -144,6 +144,10 @@ pub struct Session {
     /// The IPs that the previous agent had under the long lease, and those that a leader permits.
     inherited_long_ips: BTreeSet<IpAddr>,
     permitted_long_ips: BTreeSet<IpAddr>,
+    /// As in `ReportExtension`.
+    pub earlier_epochs: Vec<(String, u64)>,
+    /// Whether a router would drop the routes of its egress IPs during a restart.
+    pub has_no_restart_helper: bool,
     /// The number of consecutive failed transactions, and the last error.
     commit_failures: Option<(u32, String)>,
 }
@@ -185,6 +189,8 @@ impl Session {
             restart_lease: None,
             has_shutdown_ack: false,
             leased: Leased::All,
+            earlier_epochs: Vec::new(),
+            has_no_restart_helper: false,
             commit_failures: None,
         };
 

@@ -184,3 +184,20 @@ async fn restored_tables_count_only_for_the_journals_answers() {
         [true, false, false]
     );
 }
+
+#[test]
+fn the_epochs_outlast_a_reboot_without_a_journal_and_start_no_pod() {
+    let disk = tempfile::tempdir().expect("a temporary directory");
+    let mut node = Node::bridged();
+    node.host("10.88.200.1", 7);
+    node.host("10.88.1.1", 0);
+
+    let mut agent = boot(&disk);
+    agent.save_checkpoint(&node.desired);
+    until("the epoch is on the disk", || {
+        boot(&disk)
+            .list_epochs()
+            .eq([("10.88.200.1".to_owned(), 7)])
+    });
+    assert_eq!(verdict(&disk, &node, &[record(FREE, "")]), None);
+}

@@ -10,7 +10,7 @@ use holdfast_e2e::lab::floating::{
     list_inbound, start_flows, start_ordinal,
 };
 use holdfast_e2e::lab::host::Host::{self, Node, Outside, Pod, Router};
-use holdfast_e2e::lab::host::{MAIN, V4, V6, mac};
+use holdfast_e2e::lab::host::{MAIN, NODES, V4, V6, mac};
 use holdfast_e2e::lab::route::{PORT, Route};
 use holdfast_e2e::lab::wait::until;
 use holdfast_e2e::lab::{LEASE, Lab, racks};
@@ -266,9 +266,10 @@ pub fn a_reboot_ends_the_restart_lease_and_a_wiped_run_directory_does_not(lab: &
     lab.agent(2).heal();
     until(
         "the agent is refused",
-        || lab.agent(2).get("/readyz"),
-        |answer| answer.contains("an earlier boot"),
+        || lab.agent(2).log(),
+        |lines| lines.iter().any(|line| line.contains("an earlier boot")),
     );
+    lab.observer.watch_for(2 * LEASE);
     assert!(read_long_timer(2) > 240);
     expect_inbound(Outside, home, Outside.addresses());
 
@@ -276,6 +277,23 @@ pub fn a_reboot_ends_the_restart_lease_and_a_wiped_run_directory_does_not(lab: &
     lab.agent(2).power_off();
     let began = Instant::now();
     lab.revive();
+    expect_working(lab, home);
+    print!("back after {:.1?} ", began.elapsed());
+    assert!(began.elapsed() < Duration::from_secs(10));
+}
+
+pub fn the_first_node_to_return_from_a_power_cut_waits_for_no_other(lab: &mut Lab) {
+    create_set(lab);
+    let home = start_pod(lab, 2);
+    (0..3).for_each(|replica| lab.replicas.kill(replica));
+    for node in NODES {
+        lab.agent(node).power_off();
+    }
+
+    lab.agent(2).heal();
+    lab.replicas.heal();
+    lab.replicas.group.leader();
+    let began = Instant::now();
     expect_working(lab, home);
     print!("back after {:.1?} ", began.elapsed());
     assert!(began.elapsed() < Duration::from_secs(10));

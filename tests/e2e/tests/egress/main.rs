@@ -201,6 +201,7 @@ const FLOATING: &[Case<Lab>] = &[
     case!(long_lease::the_options_shorten_it),
     case!(long_lease::without_an_agent_the_next_pod_gets_nothing),
     case!(long_lease::routes_outlast_a_crash),
+    case!(long_lease::the_first_node_to_return_from_a_power_cut_waits_for_no_other),
     case!(long_lease::keep_carries_it_through_the_loss_of_the_quorum_and_the_witnesses),
     case!(long_lease::a_reboot_ends_the_restart_lease_and_a_wiped_run_directory_does_not),
     case!(floating_peers::they_keep_their_ips_and_ports_through_every_move),

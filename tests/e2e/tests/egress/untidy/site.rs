@@ -1,4 +1,4 @@
-//! What the Nodes have besides their uplink.
+//! The Nodes' links, routes and addresses besides their uplink.
 
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;

@@ -195,7 +195,7 @@ impl Subject {
         }
     }
 
-    /// What a user sees: nothing if it is green, or else the reason.
+    /// Returns the reason, unless the status is green.
     fn read_status(&self, lab: &Lab) -> Result<(), String> {
         match self {
             Subject::Egress { name, .. } => {
