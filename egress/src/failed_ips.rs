@@ -28,8 +28,8 @@ pub struct FailedIps {
     failing_since: BTreeMap<(Name, Name), Instant>,
     /// The reason why each Node is avoided for a pool, and until when.
     avoided: BTreeMap<(Name, Name), (String, Instant)>,
-    /// The first and the last failure of each pool since its last recovery.
-    outages: BTreeMap<Name, (Instant, Instant)>,
+    /// The next wait and the last failure of each pool that has not recovered.
+    outages: BTreeMap<Name, (Duration, Instant)>,
     damping: Damping,
 }
 
@@ -43,18 +43,17 @@ impl FailedIps {
         for (key, why) in failures {
             let (pool, node) = &key;
             let since = *self.failing_since.entry(key.clone()).or_insert(now);
-            let (first, last) = self.outages.entry(pool.clone()).or_insert((since, now));
+            let (backoff, last) = self.outages.entry(pool.clone()).or_insert((WAIT_MIN, now));
             *last = now;
 
             if !self.avoided.contains_key(&key) {
-                // Each Node gets as long as all before it together.
-                let backoff = (since - *first).clamp(WAIT_MIN, WAIT_MAX);
-                if now < since + self.damping.wait_for(pool, now).max(backoff) {
+                if now < since + self.damping.wait_for(pool, now).max(*backoff) {
                     continue;
                 }
 
                 info!(%node, %pool, why, "avoiding a Node on which an egress IP fails");
                 self.damping.record_move(pool, now);
+                *backoff = WAIT_MAX.min(*backoff * 3);
             }
             self.avoided.insert(key, (why, now + AVOIDANCE));
         }

@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
+use tracing::warn;
 
 use super::state::State;
 use crate::controller::{Controller, Replicas};
@@ -135,7 +136,10 @@ async fn maintain_stream(
                     Code::Unavailable | Code::Unknown | Code::Cancelled
                 ) => {}
             Err(status) => {
-                state.readings().refusal = Some(status.message().to_owned());
+                let why = status.message();
+                if state.readings().refusal.replace(why.to_owned()).as_deref() != Some(why) {
+                    warn!(why, "a replica refused the session");
+                }
                 pause = REFUSAL_BACKOFF;
             }
         }

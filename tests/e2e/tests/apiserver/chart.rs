@@ -398,11 +398,15 @@ fn an_upgrade_does_not_restart_a_replica_that_the_quorum_needs() {
             control_plane: &control_plane,
             helm,
         };
-        for change in ["image=holdfast:next", "options.HOLDFAST_NODE_GRACE=30s"] {
+        for change in [
+            "image=holdfast:next",
+            "options.HOLDFAST_NODE_GRACE=30s",
+            "agent.enabled=true,agent.ipam=false",
+        ] {
             let why = "restarts holdfast-2 while other replicas are not ready: holdfast-0";
             operator.refuses(&format!("{UPGRADE} --set {change}"), why);
         }
-        operator.preview_notes("agent.enabled=true,agent.ipam=false");
+        operator.preview_notes("jobs.resources.requests.cpu=20m");
         let notes = operator.preview_notes("image=holdfast:next,allowQuorumLoss=true");
         assert!(
             notes.contains("WARNING: allowQuorumLoss is set"),
