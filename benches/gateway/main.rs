@@ -7,6 +7,10 @@
 
 mod failover;
 mod floating;
+#[allow(dead_code, reason = "each benchmark uses a part of it")]
+#[path = "../process_usage.rs"]
+mod process_usage;
+mod rollout;
 mod throughput;
 
 use std::fs::File;
@@ -27,15 +31,18 @@ struct Options {
     #[arg(long)]
     quick: bool,
     /// Measure only this part
-    #[arg(long, value_parser = ["failover", "connections", "cilium", "load", "floating", "throughput"])]
+    #[arg(long, value_parser = ["failover", "connections", "cilium", "load", "floating", "rollout", "throughput"])]
     only: Option<String>,
+    /// Another holdfast, whose agent the part `rollout` measures beside this one
+    #[arg(long, value_name = "FILE")]
+    reference: Option<PathBuf>,
     /// Cargo passes this
     #[arg(long, hide = true)]
     bench: bool,
 }
 
 /// Takes the lab and `--quick`, and returns each case with its result.
-type Part = fn(&mut Lab, bool) -> Vec<(String, String)>;
+type Part<'a> = &'a dyn Fn(&mut Lab, bool) -> Vec<(String, String)>;
 
 fn main() -> ExitCode {
     let options = Options::parse();
@@ -49,14 +56,18 @@ fn main() -> ExitCode {
 
 fn measure(options: &Options, directory: PathBuf) {
     let mut lab = Lab::start(directory);
+    let reference = options.reference.as_deref();
+    let run_rollout = |lab: &mut Lab, is_quick| rollout::run(lab, is_quick, reference);
+
     // The last part leaves its Egresses behind.
-    let parts: [(&str, Part); 6] = [
-        ("failover", failover::run),
-        ("connections", failover::run_with_connections),
-        ("cilium", failover::run_with_cilium),
-        ("load", failover::run_under_load),
-        ("floating", floating::run),
-        ("throughput", throughput::run),
+    let parts: [(&str, Part); 7] = [
+        ("failover", &failover::run),
+        ("connections", &failover::run_with_connections),
+        ("cilium", &failover::run_with_cilium),
+        ("load", &failover::run_under_load),
+        ("floating", &floating::run),
+        ("rollout", &run_rollout),
+        ("throughput", &throughput::run),
     ];
     for (_, part) in parts
         .into_iter()

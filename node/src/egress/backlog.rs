@@ -147,18 +147,19 @@ impl Backlog {
     }
 
     pub fn record_transaction(&mut self, now: Instant) {
+        let is_for_map = std::mem::take(&mut self.has_applied_only_map);
         let quiet = self.burst.map_or(Duration::MAX, |(_, last)| now - last);
         let burst = self.burst.filter(|_| quiet < GAPS[self.gap]);
         if burst.is_none() {
             let has_waited = quiet < GAPS[self.gap] + Duration::from_secs(1);
-            self.gap = if has_waited {
-                (self.gap + 1) % GAPS.len()
-            } else {
-                0
+            self.gap = match self.gap + 1 {
+                _ if !has_waited => 0,
+                // A long rollout elsewhere stays at the longest gap.
+                next if is_for_map => next.min(GAPS.len() - 1),
+                next => next % GAPS.len(),
             };
         }
 
-        let is_for_map = std::mem::take(&mut self.has_applied_only_map);
         let first = burst.and_then(|(first, _)| first);
         self.burst = Some((first.or((!is_for_map).then_some(now)), now));
     }
@@ -287,7 +288,7 @@ mod tests {
     #[test]
     fn a_rollout_of_other_nodes_floating_ips_gets_one_transaction_for_each_gap() {
         let rollout = list_times(300, |tenth| (tenth % 2 == 0).then(|| map(1, "")));
-        assert_eq!(rollout, [0, 2, 4, 6, 8, 10, 12, 14, 44, 74, 164, 194, 224]);
+        assert_eq!(rollout, [0, 2, 4, 6, 8, 10, 12, 14, 44, 74, 164, 254]);
     }
 
     #[test]
