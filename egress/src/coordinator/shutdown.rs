@@ -44,13 +44,13 @@ impl Coordinator {
 
         // What an earlier leader has decided stands, because the agent may have acted on it.
         let is_moving = wants_move || agent.state() == Some(&SessionState::Withdrawn);
-        let stop = stream.stop.get_or_insert_with(|| match agent.state() {
-            Some(SessionState::Restarting { .. }) => Stop::Decided(StopPlan::Restart),
-            _ => {
-                agent.expect_stop();
-                self.pod_reads.push((node.clone(), uid.clone()));
-                Stop::Reading(now + EVIDENCE_TIMEOUT)
+        let stop = stream.stop.get_or_insert_with(|| {
+            if let Some(SessionState::Restarting { .. }) = agent.state() {
+                return Stop::Decided(StopPlan::Restart);
             }
+            agent.expect_stop();
+            self.pod_reads.push((node.clone(), uid.clone()));
+            Stop::Reading(now + EVIDENCE_TIMEOUT)
         });
         let evidence = match *stop {
             Stop::Decided(plan) => return Some(plan),

@@ -78,6 +78,7 @@ pub enum StopCause {
 }
 
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Machine {
     number: usize,
     pub name: Name,
