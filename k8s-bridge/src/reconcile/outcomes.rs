@@ -7,7 +7,7 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::{ConditionReason, EventReason};
-use holdfast_k8s_objects::{Object, Pod};
+use holdfast_k8s_objects::{Kind, Object, Pod};
 use holdfast_k8s_status::Refusal;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::row::Holder;
@@ -142,6 +142,13 @@ impl Reconciler {
     }
 
     pub(super) fn record_refusal(&self, key: &Key, live: &Live, refusal: Refusal) {
+        // Only an accepted command replaces the record of an earlier Pod of this name.
+        let pod = key.object().filter(|_| key.kind == Kind::Pod);
+        let recorded = pod.and_then(|pod| self.ledger.recorded_uid(&pod));
+        if recorded.is_some_and(|uid| uid != live.uid) {
+            self.deletion_checks.add_all([key.clone()]);
+        }
+
         let now = Timestamp::now();
         let message = refusal.message.clone();
         // A new leader finds every refusal of its predecessors again. It does not know when each
