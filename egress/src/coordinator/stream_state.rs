@@ -1,4 +1,4 @@
-//! What the coordinator keeps for each agent's open stream.
+//! The coordinator's state for each agent's open stream.
 
 use std::time::Instant;
 

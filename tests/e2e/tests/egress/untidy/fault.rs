@@ -45,7 +45,7 @@ pub const FAULTS: [Fault; 13] = [
     Fault::VpnConnects,
 ];
 
-/// Where the scripts run, the one that breaks, and the one that mends.
+/// Where the scripts run, the one that injects the fault, and the one that undoes it.
 type Scripts = (Host, String, String);
 
 impl Fault {
@@ -148,7 +148,7 @@ fn lose_gateway(node: u8) -> Scripts {
     (Router, script, undo)
 }
 
-/// The kernel drops the link's addresses and routes, so mending restores those of `lan/hosts`.
+/// The kernel drops the link's addresses and routes, so the undo restores those of `lan/hosts`.
 fn disable_uplink_ipv6(node: u8) -> Scripts {
     let setting = "/proc/sys/net/ipv6/conf/eth0/disable_ipv6";
     let other = 3 - node;

@@ -1,6 +1,6 @@
 //! Generated Nodes and faults, judged by a plain SNAT on the same paths (`lan/reference`).
 //!
-//! A seed chooses what each Node has besides its uplink, and then breaks and mends one thing after
+//! A seed chooses what each Node has besides its uplink, and then injects and undoes one fault after
 //! the other. Each time, an IP must pass the packets that the reference passes by its best Node,
 //! after at most one failover. Its status must be green exactly if all of them pass.
 
