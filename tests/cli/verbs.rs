@@ -87,8 +87,8 @@ fn every_json_output_has_its_fields() {
         ),
         (&["check"], &["/items/2/recomputedDigest", "/group/alike/2"]),
     ];
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/cli.md");
-    let reference = std::fs::read_to_string(path).expect("the CLI reference exists");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/json.md");
+    let reference = std::fs::read_to_string(path).expect("the JSON reference exists");
     for (args, fields) in cases {
         let json = dev
             .holdfast(&[args, &["-o", "json"]].concat())
@@ -108,7 +108,7 @@ fn every_json_output_has_its_fields() {
         {
             assert!(
                 reference.contains(&format!("`{field}`")),
-                "{args:?}: the CLI reference lacks {field}"
+                "{args:?}: the JSON reference lacks {field}"
             );
         }
         let yaml = dev

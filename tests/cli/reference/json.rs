@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use prost_reflect::{DescriptorPool, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
-use super::{code, prose, table};
+use super::{assert_page, code, prose, table};
 
 /// Subcommands, the place in their output, and the message that is printed there.
 const OUTPUTS: [(&str, &str, &str); 24] = [
@@ -75,7 +75,7 @@ fn link(message: &str) -> String {
 }
 
 /// The table of what each subcommand prints.
-pub fn outputs() -> String {
+fn outputs() -> String {
     let rows = OUTPUTS
         .map(|(subcommands, path, message)| [subcommands.to_owned(), code(path), link(message)]);
     table(["Subcommand", "Path", "Type"], rows)
@@ -146,7 +146,7 @@ fn add(message: &MessageDescriptor, sections: &mut BTreeMap<String, String>) {
 }
 
 /// A section for each message that is printed, by name.
-pub fn messages() -> String {
+fn messages() -> String {
     let pool = DescriptorPool::decode(holdfast_api::FILE_DESCRIPTOR_SET).expect("descriptors");
     let mut sections = BTreeMap::new();
     for (_, _, name) in OUTPUTS {
@@ -158,4 +158,14 @@ pub fn messages() -> String {
         );
     }
     sections.into_values().collect::<Vec<_>>().join("\n\n")
+}
+
+#[test]
+fn the_page_is_current() {
+    let page = format!(
+        include_str!("json.md.in"),
+        outputs = outputs(),
+        messages = messages(),
+    );
+    assert_page("json", &page);
 }
