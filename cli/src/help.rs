@@ -55,7 +55,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
 ];
 
 pub const ABOUT: &str =
-    "Static IPs for Pods on any CNI, and highly available egress IPs, on Kubernetes";
+    "Static Pod IPs, floating IPs and highly available egress IPs on Kubernetes";
 
 pub const LONG_ABOUT: &str = "\
 Holdfast gives Pods static IPs and gives workloads highly available egress IPs. A floating IP is a static IP that \

@@ -1,4 +1,4 @@
-# A floating IP gives a Pod a static IP on any CNI. The Pod's Node hosts the IP, and translates it to the Pod's own.
+# A floating IP gives a Pod a static IP without a change of IPAM. The Pod's Node hosts the IP, and translates it to the Pod's own.
 apiVersion: crd.antrea.io/v1beta1
 kind: ExternalIPPool
 metadata:

@@ -156,9 +156,10 @@ Columns:
     Pool(Noun<pool::PoolVerb>),
     /// Show each Pod's floating IP, its Node, and why it does not work
     ///
-    /// A floating IP is a static IP on any CNI: the Pod's Node hosts it, and translates it to the
-    /// Pod's own IP. A Pod asks for one with the annotation holdfast.dev/floating-ip-pools, which
-    /// names an ExternalIPPool that has the annotation holdfast.dev/floating: "true".
+    /// A floating IP is a static IP that needs no change of IPAM: the Pod's Node hosts it, and
+    /// translates it to the Pod's own IP. A Pod asks for one with the annotation
+    /// holdfast.dev/floating-ip-pools, which names an ExternalIPPool that has the annotation
+    /// holdfast.dev/floating: "true".
     Floating(Noun<floating::FloatingVerb>),
     /// Show or release the IPs reserved for StatefulSets
     Reservation(Noun<reservation::ReservationVerb>),

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub const UNSUPPORTED: &str = "holdfast.dev/floating-ip-pools changes no traffic yet: it needs mode \
-    standalone and cluster version 5. After an upgrade, `holdfast settings set --rules-hold 5` ends \
+    standalone and cluster version 5. After an upgrade, `holdfast settings set --rules-hold 6` ends \
     the rollback window; set the hold back to 0 afterwards";
 
 /// The leader's verdict on a Pod that has floating IPs or asks for them.

@@ -14,8 +14,8 @@ use crate::gateway::view::BgpConflicts;
 
 /// The maximum number of items in a message.
 const LISTED_MAX: usize = 10;
-const SPEAKER_LIMITS: &str = "the speaker advertises only egress IPs, accepts no connections, needs a hold timer, and \
-                      takes its graceful restart time from the agent's --restart-lease";
+const SPEAKER_LIMITS: &str = "the speaker advertises only egress IPs and floating IPs, accepts no connections, \
+                      needs a hold timer, and takes its graceful restart time from the agent's --restart-lease";
 
 /// One condition of a BGPPolicy.
 #[derive(Clone, Debug)]

@@ -80,11 +80,11 @@ fn peer_schema() -> Value {
 fn spec_schema() -> Value {
     let ip_types =
         array(json!({"type": "string", "enum": ["ClusterIP", "LoadBalancerIP", "ExternalIP"]}));
-    let only_egress = "which advertises only egress IPs";
+    let reason = "which advertises only egress IPs and floating IPs";
     let advertisements = json!({
-        "egress": described(json!({"type": "object"}), "If set ({}), each Node advertises its routed egress IPs."),
-        "pod": describe_as_ignored(json!({"type": "object"}), only_egress),
-        "service": describe_as_ignored(object(&[], json!({"ipTypes": ip_types})), only_egress),
+        "egress": described(json!({"type": "object"}), "If set ({}), each Node advertises its routed egress IPs and floating IPs."),
+        "pod": describe_as_ignored(json!({"type": "object"}), reason),
+        "service": describe_as_ignored(object(&[], json!({"ipTypes": ip_types})), reason),
     });
     let confederation = object(
         &[],

@@ -21,7 +21,7 @@ use crate::{found_with, replace_agent, replace_replicas};
 const NODE: u8 = 2;
 /// The network namespace of `db-0`.
 const POD: Host = Host::Pod(NODE, 'b');
-const END_WINDOW: &str = "settings set --rules-hold 5";
+const END_WINDOW: &str = "settings set --rules-hold 6";
 
 pub fn the_rollback_window_changes_no_traffic_and_an_event_says_how_to_end_it(lab: &mut Lab) {
     found_with(lab, Release::FOURTH);
