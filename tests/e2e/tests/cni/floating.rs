@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::network::{NODES, Pod};
 use crate::site::{DB, PEER, Site};
 
-/// See "Who sees which source" in `docs/floating-ips.md`.
+/// See "Who sees which source" in `docs/reference/floating-ips.md`.
 pub fn each_source_is_as_in_the_manuals_table(site: &mut Site) {
     let db = site.place(DB, 1);
     let peer = site.place(PEER, 2);

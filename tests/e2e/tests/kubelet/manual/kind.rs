@@ -32,6 +32,7 @@ impl Fixture for KindReader {
     }
 }
 
+/// Failure mode: "A Node is drained and replaced".
 fn the_first_example_reaches_a_pod_before_and_after_it_moves(KindReader(reader): &mut KindReader) {
     let readme = Page::read("README.md");
     let (_comment, manifest) = include_str!("../../../../../deploy/example-floating.yaml")
@@ -46,6 +47,7 @@ fn the_first_example_reaches_a_pod_before_and_after_it_moves(KindReader(reader):
 
     reader.follow(&readme.section("Try it in kind"));
     reader.follow(&Page::read("docs/floating-ips.md"));
+    reader.follow(&Page::read("docs/reference/floating-ips.md"));
 
     // Services and each floating IP, from each Pod, and so through both modes of kube-proxy.
     reader.run_on_router(
@@ -108,7 +110,7 @@ fn check_gate_stops_drain(reader: &Reader) {
 
 /// Runs the page's recipe, with `echo` in the place of Redis.
 fn check_downward_api(reader: &Reader) {
-    let page = include_str!("../../../../../docs/floating-ips.md");
+    let page = include_str!("../../../../../docs/reference/floating-ips.md");
     let recipe = page
         .split("```")
         .filter_map(|block| block.strip_prefix("yaml\n"))
