@@ -1,4 +1,4 @@
-//! The three machines of `docs/operations/`, as one directory and three loopback addresses.
+//! The three machines of the page on systemd, as one directory and three loopback addresses.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,15 +7,8 @@ use std::process::Command;
 use holdfast_test_support::{PATIENCE, Ran, SLOW_ELECTIONS, binary, http_get, run};
 use tempfile::TempDir;
 
-/// Their `sh` blocks are for machines with systemd, and their `bash` blocks for Kubernetes.
-const PAGES: [&str; 5] = [
-    include_str!("../../../../../docs/operations/members.md"),
-    include_str!("../../../../../docs/operations/upgrade.md"),
-    include_str!("../../../../../docs/operations/backup-and-restore.md"),
-    include_str!("../../../../../docs/operations/failure-modes.md"),
-    include_str!("../../../../../docs/operations/security.md"),
-];
-/// The directories that the pages name.
+const PAGE: &str = include_str!("../../../../../docs/operations/systemd.md");
+/// The directories that the page names.
 const DIRECTORIES: [&str; 4] = [
     "/etc/holdfast",
     "/var/lib/holdfast",
@@ -23,16 +16,16 @@ const DIRECTORIES: [&str; 4] = [
     "/mnt/backup",
 ];
 
-/// The machines, and the blocks of the pages that were not run yet. Dropping it kills the replicas.
+/// The machines, and the blocks of the page that were not run yet. Dropping it kills the replicas.
 pub struct Machines {
     root: TempDir,
     pub left: Vec<&'static str>,
 }
 
-/// Each block of commands in the pages, with the heading above it.
+/// Each block of commands in the page, with the heading above it.
 fn blocks() -> Vec<(&'static str, &'static str)> {
     let mut found = Vec::new();
-    for section in PAGES.into_iter().flat_map(|page| page.split("\n##")) {
+    for section in PAGE.split("\n##") {
         let heading = section
             .lines()
             .next()
@@ -103,7 +96,7 @@ impl Machines {
     /// A shell with the variables that the page exports. Loops of the page that never end are
     /// ended.
     fn shell(&self, script: &str) -> Command {
-        let lines = PAGES.into_iter().flat_map(str::lines);
+        let lines = PAGE.lines();
         let exports: Vec<&str> = lines.filter(|line| line.starts_with("export ")).collect();
         let mut script = format!("{}\n{script}", exports.join("\n")).replace("10.0.0.", &network());
         for directory in DIRECTORIES {

@@ -1,4 +1,4 @@
-//! Runs every `sh` block in `docs/operations/` against one Raft cluster.
+//! Runs every `sh` block of the page on systemd against one Raft cluster.
 
 mod machines;
 
@@ -73,7 +73,7 @@ async fn a_flipped_row_is_found(machines: &mut Machines) {
     machines.run("systemctl start holdfast@c").expect(0);
     let row = "first Node(\"flipped\")";
     let checked = eventually("the check names the row", async || {
-        Some(run(&mut machines.step("Data corruption", 0)))
+        Some(run(&mut machines.step("Check for corruption", 0)))
             .filter(|checked| checked.err.contains(row))
     });
     checked.await.expect(1);
@@ -116,7 +116,7 @@ fn certificates_are_rotated(machines: &mut Machines) {
     for (offset, number) in [("-3h", 1), ("-90m", 0), ("+0", 0)] {
         clock.set(offset);
         run(machines
-            .step("Rotate certificates on machines", number)
+            .step("Rotate certificates", number)
             .envs(clock.environment()))
         .expect(0);
     }
@@ -135,21 +135,21 @@ fn certificates_are_rotated(machines: &mut Machines) {
 async fn every_procedure_works_as_it_is_written() {
     let mut machines = Machines::new();
     let disk = Disk::in_memory(&machines.path("/var/lib/holdfast"), 400 << 20);
-    machines.follow("Install on machines");
+    machines.follow("Install");
     fs::write(machines.path("/all.yaml"), MANIFESTS).expect("writes");
     insist(
         &machines,
         "holdfast apply -f all.yaml && holdfast grant saved --pool vms",
     );
     let saved = grants(&machines);
-    machines.follow("Back up on machines");
-    machines.follow("Upgrade on machines");
+    machines.follow("Back up");
+    machines.follow("Upgrade");
 
     insist(&machines, "holdfast grant later --pool vms");
     a_flipped_row_is_found(&mut machines).await;
     a_mistaken_restore_is_undone(&mut machines).await;
-    machines.follow("Replace a member on machines");
-    machines.follow("Data corruption");
+    machines.follow("Replace a member");
+    machines.follow("Check for corruption");
     certificates_are_rotated(&mut machines);
 
     disk.leave(240 << 20);
@@ -167,7 +167,7 @@ async fn every_procedure_works_as_it_is_written() {
         (1..=3).any(is_full).then_some(())
     })
     .await;
-    machines.follow("Disk full");
+    machines.follow("Free disk space");
     insist(&machines, "holdfast grant archived --pool vms");
     let archived = grants(&machines);
     assert_eq!(
