@@ -7,6 +7,7 @@ mod apply_to_kubernetes;
 mod backups;
 mod bridged;
 mod bug_report;
+mod citations;
 mod conflicts;
 mod connections;
 mod debug_log;

@@ -114,6 +114,7 @@ async fn the_fifth_release_on_local_storage(site: &Site) {
     site.upgrade_and_roll_back(Release::FIFTH).await;
 }
 
+/// Failure mode: "Holdfast is upgraded".
 async fn the_last_release_on_local_storage(site: &Site) {
     site.install(
         Release::LAST,

@@ -132,6 +132,7 @@ fn a_living_agent_releases_at_once() {
     expect_move(&mut world, 0..=2_500);
 }
 
+/// Failure mode: "A Node dies".
 #[test]
 fn no_taint_deletion_or_leader_ends_the_wait() {
     let events: [fn(&mut World); 4] = [
@@ -151,6 +152,7 @@ fn no_taint_deletion_or_leader_ends_the_wait() {
     }
 }
 
+/// Failure mode: "A Node dies with the leader".
 #[test]
 fn a_node_that_dies_with_the_leader_delays_only_its_own_floating_ips() {
     let mut world = start_with_pod();
@@ -202,6 +204,7 @@ fn a_ledger_that_lacks_the_lease_waits_for_the_longest_under_any_leader() {
     expect_move(&mut world, 300_000..=LONGEST_WAIT + 3_000);
 }
 
+/// Failure mode: "Most replicas lose their data".
 #[test]
 fn a_restore_with_a_silent_node_delays_no_ip_that_another_has_kept() {
     let mut world = start_with_pod();
@@ -271,6 +274,7 @@ fn an_explicit_restart_lease_binds() {
     world.expect_within(3_000, "the expiry", |world| !is_hosted(world));
 }
 
+/// Failure mode: "Most replicas' disks are full".
 #[test]
 fn it_begins_only_when_the_ledger_can_record_it() {
     let has_long_lease =

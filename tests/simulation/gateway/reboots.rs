@@ -90,6 +90,7 @@ fn a_wiped_run_directory_is_no_reboot() {
     expect_move(&mut world, 285_000..=LONGEST_WAIT);
 }
 
+/// Failure mode: "A Node is reimaged".
 #[test]
 fn another_machine_under_the_name_waits_and_frees_nothing() {
     for (node, has_new_leader) in [(HOST, false), (HOST, true), (NEXT, false), (NEXT, true)] {

@@ -24,6 +24,7 @@ impl World {
     }
 }
 
+/// Failure mode: "The leader fails".
 #[test]
 fn an_upgrade_with_the_leader_interrupts_nothing_however_long_its_successor_lists() {
     for fault in [ControllerFault::Listing, ControllerFault::ApiDown] {

@@ -273,6 +273,7 @@ mod tests {
             .expect("can be issued")
     }
 
+    /// Failure mode: "Certificates near their expiry".
     #[test]
     fn a_certificate_is_renewed_when_two_thirds_of_its_life_are_over() {
         let now = OffsetDateTime::now_utc();

@@ -174,6 +174,7 @@ async fn fixed_ips_are_split_between_the_interface_and_the_floating_ip() {
     }
 }
 
+/// Failure mode: "The objects are restored in a new cluster".
 #[tokio::test(start_paused = true)]
 async fn headroom_retention_and_records_apply_to_floating_ips() {
     let mut first = build_set("a", 2);

@@ -655,6 +655,7 @@ async fn owners_keep_their_ips_through_the_restore_of_a_snapshot() {
     check_operation(Operation::RestoreSnapshot).await;
 }
 
+/// Failure mode: "The objects are restored in a new cluster".
 #[tokio::test(start_paused = true)]
 #[ignore = "slow: .ci/run runs it"]
 async fn owners_keep_their_ips_through_a_restore_of_objects() {

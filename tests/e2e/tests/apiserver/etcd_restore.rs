@@ -132,6 +132,7 @@ impl Scenario {
     }
 }
 
+/// Failure mode: "etcd is restored".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_without_a_revision_bump_is_noticed() {
     let scenario = Scenario::start().await;

@@ -7,6 +7,7 @@ use holdfast_e2e::harness::Fixture;
 
 use crate::lost_api_server::expect_new_pool_is_served;
 
+/// Failure mode: "The replicas start before their disks are mounted".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn empty_replicas_wait_for_their_ledger() {
     let fixture = Fixture::empty().await;

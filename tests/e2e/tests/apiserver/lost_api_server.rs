@@ -59,6 +59,7 @@ pub async fn expect_new_pool_is_served(fixture: &Fixture, number: u8) {
         .await;
 }
 
+/// Failure mode: "The leader is unfit".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_leader_that_alone_is_cut_off_hands_over() {
     let fixture = Fixture::empty().await;

@@ -112,6 +112,7 @@ impl Harness {
     }
 }
 
+/// Failure mode: "The API server is down".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_bridge_catches_up_with_an_api_server_that_was_away() {
     let harness = Harness::start().await;

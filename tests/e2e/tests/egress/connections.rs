@@ -156,6 +156,8 @@ pub fn a_former_egress_node_forwards_no_reply(lab: &mut Lab) {
 }
 
 /// The server speaks first, so the next Node knows a connection only if the Pod was tickled.
+///
+/// Failure mode: "A Node dies".
 pub fn those_of_other_nodes_survive_a_power_cut(lab: &mut Lab) {
     lab.main_egress_on(2);
     let pods = [Pod(1, 'a'), Pod(3, 'a'), Pod(4, 'a')];

@@ -228,6 +228,7 @@ pub fn streams_follow_a_pod_that_moves_or_is_recreated(lab: &mut Lab) {
     }
 }
 
+/// Failure mode: "The quorum is lost".
 pub fn maintenance_loses_no_packet_and_a_crash_no_connection(lab: &mut Lab) {
     let home = HOMES[1];
     create_set(lab);
@@ -281,6 +282,7 @@ pub fn maintenance_loses_no_packet_and_a_crash_no_connection(lab: &mut Lab) {
     }
 }
 
+/// Failure mode: "An agent crashes or is cut off".
 pub fn a_partition_and_a_forced_deletion_move_it_without_an_operator(lab: &mut Lab) {
     let [old, new] = HOMES;
     create_set(lab);

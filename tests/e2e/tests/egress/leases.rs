@@ -20,6 +20,7 @@ fn lapses(lab: &mut Lab, node: u8) -> u64 {
     lab.agent(node).count("lease_lapses", "")
 }
 
+/// Failure mode: "The leader fails".
 pub fn no_address_lapses_when_leaders_are_killed(lab: &mut Lab) {
     lab.main_egress_on(2);
     let flows = Flows::to_partner(&SELECTED);

@@ -42,6 +42,7 @@ fn read_long_timer(node: u8) -> u64 {
         .unwrap_or(0)
 }
 
+/// Failure mode: "An agent crashes or is cut off".
 pub fn a_crash_and_a_slow_restart_lose_no_packet_while_egress_ips_fail_over(lab: &mut Lab) {
     create_set(lab);
     lab.main_egress_on(2);
@@ -237,6 +238,8 @@ pub fn routes_outlast_a_crash(lab: &mut Lab) {
 }
 
 /// Three of the four witnesses die with the quorum.
+///
+/// Failure mode: "The quorum and most witnesses are lost".
 pub fn keep_carries_it_through_the_loss_of_the_quorum_and_the_witnesses(lab: &mut Lab) {
     lab.agent(2).start(&["--lease-without-quorum=keep"], &[]);
     lab.expect_sessions();

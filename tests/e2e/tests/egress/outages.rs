@@ -14,6 +14,8 @@ use holdfast_e2e::lab::{LEASE, Lab};
 const SLACK: Duration = Duration::from_secs(1);
 
 /// `HOLDFAST_OUTAGE` sets the length of the outage in seconds.
+///
+/// Failure mode: "The quorum is lost".
 pub fn no_packet_is_lost_without_the_controller(lab: &mut Lab) {
     let seconds = std::env::var("HOLDFAST_OUTAGE")
         .map_or(12, |it| it.parse().expect("HOLDFAST_OUTAGE is a number"));
@@ -72,6 +74,7 @@ fn expect_lapse(lab: &Lab, node: u8, cut: SystemTime) {
     lab.assert_silent(node, cut + LEASE + SLACK);
 }
 
+/// Failure mode: "The quorum and most witnesses are lost".
 pub fn a_node_that_is_cut_off_during_an_outage_loses_its_addresses(lab: &mut Lab) {
     lab.main_egress_on(2);
     lab.expect_witnesses(&NODES);
@@ -120,6 +123,8 @@ pub fn with_most_witnesses_dead_an_address_waits_for_an_operator(lab: &mut Lab) 
 }
 
 /// The leader can record neither a restart lease nor the end of a session.
+///
+/// Failure mode: "Most replicas' disks are full".
 pub fn with_full_disks_an_agent_restarts_and_keeps_its_addresses(lab: &mut Lab) {
     lab.main_egress_on(2);
     lab.expect_witnesses(&NODES);
@@ -143,6 +148,8 @@ pub fn with_full_disks_an_agent_restarts_and_keeps_its_addresses(lab: &mut Lab) 
 }
 
 /// Such a leader cannot list the Pods.
+///
+/// Failure mode: "The API server is down".
 pub fn a_leader_elected_without_the_api_server_keeps_traffic_going(lab: &mut Lab) {
     lab.main_egress_on(2);
     lab.expect_witnesses(&NODES);

@@ -29,6 +29,7 @@ const AT_THE_LOSS: [Tenant; 4] = [
     ("heir", &[Pod(4, 'a')], of_pools(5), 2),
 ];
 
+/// Failure mode: "Most replicas lose their data".
 pub fn an_old_backup_gives_no_pod_a_wrong_ip_and_costs_less_than_a_failover(lab: &mut Lab) {
     let backup = format!("{MEMORY}/backup");
     for tenant in AT_THE_BACKUP {

@@ -121,6 +121,8 @@ fn drain(node: &str) -> Action {
 /// As disks fill, the leader first refuses new grants, then every command. No replica stops, and
 /// the others can still elect a new leader. Once there is room, the cluster accepts commands again
 /// by itself.
+///
+/// Failure mode: "Most replicas' disks are full".
 #[tokio::test]
 async fn full_disks_refuse_grants_first_and_stop_no_replica() {
     let options = ["--disk-watermark", &WATERMARK.to_string()];

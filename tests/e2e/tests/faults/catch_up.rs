@@ -14,6 +14,8 @@ const CLIENTS: usize = 16;
 
 /// A replica was down for longer than the log reaches back. It gets a snapshot and the entries
 /// after it.
+///
+/// Failure mode: "A follower fails".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_was_away_for_long_catches_up_by_snapshot() {
     let entries = if soak() { 50_000 } else { 2_500 };

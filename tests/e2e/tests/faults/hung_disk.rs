@@ -67,6 +67,8 @@ async fn a_follower_with_a_hung_disk_stays_small() {
 }
 
 /// Only the leader's sled store hangs, and its log works.
+///
+/// Failure mode: "The leader is unfit".
 #[tokio::test]
 async fn a_leader_with_a_hung_store_hands_over_says_why_and_exits() {
     let mut group = FaultCluster::new(3, &[]);

@@ -14,6 +14,8 @@ use crate::load::Load;
 const CLIENTS: usize = 16;
 
 /// The leader is killed and started again, twenty times.
+///
+/// Failure mode: "The leader fails".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_when_the_leader_is_killed() {
     let times = if soak() { 200 } else { 20 };

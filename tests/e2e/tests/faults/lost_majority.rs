@@ -49,6 +49,8 @@ async fn add(group: &mut FaultCluster, number: usize) {
 }
 
 /// Everything that was acknowledged is there afterwards, because the leader survives.
+///
+/// Failure mode: "Most replicas lose their data".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_goes_on_with_the_one_replica_that_is_left() {
     let mut group = FaultCluster::formed(

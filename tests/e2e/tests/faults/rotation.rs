@@ -103,6 +103,7 @@ async fn load(
     }
 }
 
+/// Failure mode: "Certificates near their expiry".
 #[tokio::test(flavor = "multi_thread")]
 async fn an_authority_is_replaced_and_no_call_fails() {
     let mut secured = Secured::start(&["admin=holdfast:admins"]);

@@ -243,6 +243,7 @@ fn start_reimaged_agent(runtime: &Runtime, uuid: &str) -> Process {
     )
 }
 
+/// Failure mode: "A Node is reimaged".
 async fn a_reimaged_node_rejoins_only_with_its_firmware_uuid(runtime: &mut Runtime) {
     const OURS: &str = "4C4C4544-0051-3010-8057-B4C04F4D3732";
     let list_nodes = || {

@@ -278,6 +278,7 @@ async fn a_rolling_restart_loses_no_write(replicas: &Replicas) {
     );
 }
 
+/// Failure mode: "A follower fails".
 async fn a_power_cut_stops_one_replica_alone(replicas: &mut Replicas) {
     let leader = leader(replicas).await;
     let node = replicas.node_of(&leader);

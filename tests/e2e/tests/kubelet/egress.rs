@@ -25,6 +25,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// lease lasts 60 s.
 const SLACK: Duration = Duration::from_secs(15);
 
+/// Failure mode: "A Node reboots, or all Nodes lose power".
 pub async fn an_egress_address_outlasts_a_drain_a_power_cut_and_a_reboot(replicas: &mut Replicas) {
     turn_the_gateway_on(replicas);
     let mut outside = Outside::listen().await;

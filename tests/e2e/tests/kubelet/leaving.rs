@@ -190,6 +190,7 @@ async fn only_the_removal_of_a_feature_cleans_it_up(Controller(cluster): &Contro
     }
 }
 
+/// Failure mode: "Holdfast is uninstalled".
 async fn an_uninstall_lets_all_pods_reach_the_outside(Controller(cluster): &Controller) {
     let selected = start_agents(cluster, "").await;
 

@@ -553,6 +553,8 @@ async fn after_a_deletion_by_force_the_next_pod_waits(replicas: &mut Pods) {
 }
 
 /// The Node also has a Pod that stays, and that has its address again after each restart.
+///
+/// Failure mode: "A Node dies".
 async fn a_lost_node_keeps_addresses_until_it_is_fenced_or_tainted(replicas: &mut Pods) {
     const TAINT: &str = "taint node node3 node.kubernetes.io/out-of-service=off:NoSchedule";
     const FIXED: &str = "10.88.104.1";
@@ -607,6 +609,9 @@ async fn a_lost_node_keeps_addresses_until_it_is_fenced_or_tainted(replicas: &mu
 
 /// Two Nodes restart meanwhile. The second has lost containerd's state, so no DEL comes for its
 /// previous sandboxes.
+///
+/// Failure mode: "The quorum is lost".
+/// Failure mode: "A Node reboots, or all Nodes lose power".
 async fn known_pods_come_back_while_the_group_is_away(replicas: &mut Pods) {
     let pods = [("kept", "node2"), ("wiped", "node3"), ("leaver", "node1")];
     replicas
@@ -685,6 +690,7 @@ async fn known_pods_come_back_while_the_group_is_away(replicas: &mut Pods) {
     .await;
 }
 
+/// Failure mode: "An agent crashes or is cut off".
 async fn kills_of_agent_and_plugin_give_no_address_twice(replicas: &mut Pods) {
     let cluster = &replicas.cluster;
     let ended: Vec<_> = (0..5)

@@ -47,6 +47,7 @@ pub const WITH_STORAGE_CLASS: &[Case<Replicas>] = &[
     case!(async all_nodes_are_replaced_and_no_volume_is_deleted),
 ];
 
+/// Failure mode: "A Node is drained and replaced".
 async fn all_nodes_are_replaced_in_turn_under_traffic(LocalStorage(replicas): &mut LocalStorage) {
     let ips = replicas.cluster.example_ips().await;
     let load = Load::start(replicas.client(0..3)).await;
@@ -185,6 +186,7 @@ async fn list_member_ids(replicas: &Replicas) -> Vec<String> {
         .collect()
 }
 
+/// Failure mode: "A replica's PVC and Pod are deleted".
 async fn a_deleted_claim_returns_to_its_data(LocalStorage(replicas): &mut LocalStorage) {
     let before = list_member_ids(replicas).await;
 
@@ -238,6 +240,7 @@ async fn a_reimaged_node_without_a_firmware_uuid_says_why_it_is_rejected(
     replicas.rolled_out();
 }
 
+/// Failure mode: "Holdfast's Namespace is deleted".
 async fn one_command_reinstalls_over_the_moved_volumes(LocalStorage(replicas): &mut LocalStorage) {
     let before = status(replicas).await.remove(0).cluster_id;
     let script = format!(

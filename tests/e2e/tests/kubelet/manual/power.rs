@@ -122,6 +122,8 @@ impl Outage {
 }
 
 /// `HOLDFAST_OUTAGES` sets the number of seeds.
+///
+/// Failure mode: "A Node reboots, or all Nodes lose power".
 fn the_ips_return_with_their_pods(Site(KindReader(reader)): &mut Site) {
     let count = match std::env::var("HOLDFAST_OUTAGES") {
         Ok(count) => count.parse().expect("HOLDFAST_OUTAGES is a number"),
