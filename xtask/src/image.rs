@@ -2,11 +2,10 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use xshell::{Shell, cmd};
 
-use crate::prerequisites::{self, READELF};
 use crate::{build, dist};
 
 #[derive(Args)]
@@ -22,7 +21,8 @@ pub struct Image {
 
 impl Image {
     pub fn run(self, sh: &Shell) -> Result<()> {
-        prerequisites::check(&[READELF])?;
+        check_prerequisites(sh)?;
+
         let archive = self
             .archive
             .unwrap_or_else(|| build::target_dir().join("holdfast.tar"));
@@ -44,6 +44,17 @@ impl Image {
     }
 }
 
+/// Fails with the packages to install. The build would find that out only after many minutes.
+fn check_prerequisites(sh: &Shell) -> Result<()> {
+    let checked = cmd!(sh, "deploy/image --check").ignore_status().output()?;
+    ensure!(
+        checked.status.success(),
+        "{}",
+        String::from_utf8_lossy(&checked.stderr).trim_end()
+    );
+    Ok(())
+}
+
 /// Builds the image of the binary under test, as `holdfast.tar` beside it.
 pub fn build_test_image(sh: &Shell) -> Result<()> {
     let binary = PathBuf::from(sh.var("HOLDFAST_TEST_BINARY")?);
@@ -59,3 +70,6 @@ pub fn build_test_image(sh: &Shell) -> Result<()> {
     };
     image.run(&sh.clone())
 }
+
+#[cfg(test)]
+mod tests;
