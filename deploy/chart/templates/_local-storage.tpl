@@ -155,7 +155,11 @@ Arguments: `root` (the chart context), `pod` (the replicas' Pod spec), the `exis
   {{- if and $volume.previousNode (not (has $volume.previousNode $hostnames)) }}{{ $_ := unset $nodes $ordinal }}{{ end }}
 {{- end }}
 
-{{- $zones := include "holdfast.schedulableNodes" (dict "nodes" $allNodes "pod" .pod) | fromJson }}
+{{- /* A new Node has the taint not-ready until its CNI runs, as kind's workers do when `kind create cluster` returns. */ -}}
+{{- $notReady := dict "key" "node.kubernetes.io/not-ready" "operator" "Exists" }}
+{{- $tolerantPod := dict "nodeSelector" .pod.nodeSelector "tolerations" (append (default (list) .pod.tolerations) $notReady) }}
+{{- $zones := include "holdfast.schedulableNodes" (dict "nodes" $allNodes "pod" $tolerantPod) | fromJson }}
+{{- $readyNodes := include "holdfast.schedulableNodes" (dict "nodes" $allNodes "pod" .pod) | fromJson }}
 {{- range $ordinal, $volume := $missing }}
   {{- if not (hasKey $nodes $ordinal) }}
     {{- /* The first free Node by name. Prefer one without an earlier replica's data, and then a zone without a replica. */ -}}
@@ -177,7 +181,12 @@ Arguments: `root` (the chart context), `pod` (the replicas' Pod spec), the `exis
       {{- $fewer := ternary "" ". For a cluster with one Node, set replicas=1" (or (eq $replicas 1) (not (empty $current))) }}
       {{- fail (printf "storage.local.enabled needs a Node for each of the %d replicas, and these are schedulable: %v. Add Nodes, tolerate their taints in pod.tolerations, or name them in storage.local.nodes, which `helm template` always needs%s" $replicas (keys $zones | sortAlpha) $fewer) }}
     {{- end }}
-    {{- $_ := set $nodes $ordinal (first (concat $apart $unused $free)) }}
+
+    {{- /* A Node that is not ready may also be broken, so it is the last resort. */ -}}
+    {{- $candidates := concat $apart $unused $free }}
+    {{- $ready := list }}
+    {{- range $candidates }}{{ if hasKey $readyNodes . }}{{ $ready = append $ready . }}{{ end }}{{ end }}
+    {{- $_ := set $nodes $ordinal (first (concat $ready $candidates)) }}
   {{- end }}
 
   {{- $fields := dict "namespace" $namespace "ordinal" $ordinal "node" (get $nodes $ordinal) "path" $.path "size" $.size }}
