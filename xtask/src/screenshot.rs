@@ -1,7 +1,8 @@
-//! Runs `holdfast` on a small healthy cluster, and draws its output as the README's terminal
+//! Runs `holdfast` on a small healthy cluster, and draws its output as the quick start's terminal
 //! picture.
 
 use std::io::{self, BufRead, BufReader};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
@@ -11,9 +12,7 @@ use crate::build;
 
 const PICTURE: &str = "docs/images/terminal.svg";
 /// Not `deploy/examples`, whose waiting objects would need explaining.
-const MANIFESTS: &str = "docs/images/terminal.yaml";
-/// For `sed`: marks the Node `node-1` as not ready, and puts its Pods on the other Node.
-const FAIL_NODE: &str = "/name: node-1/,/Ready/ s/True/False/; /nodeName/ s/-1/-2/";
+const MANIFESTS: &str = "docs/images/terminal";
 
 /// In pixels. A 13 px monospace font is 7.8 px wide.
 const COLUMN_WIDTH: usize = 8;
@@ -32,7 +31,8 @@ impl Drop for Background {
 
 pub fn run(sh: &Shell) -> Result<()> {
     build::build_binaries(sh)?;
-    sh.write_file(PICTURE, draw_svg(&record_session(sh)?))?;
+    let holdfast = build::profile_dir("debug").join("holdfast");
+    sh.write_file(PICTURE, draw_svg(&record_session(sh, &holdfast)?))?;
     println!("wrote {PICTURE}");
     Ok(())
 }
@@ -40,13 +40,13 @@ pub fn run(sh: &Shell) -> Result<()> {
 /// The comments, the commands and their output, line by line.
 ///
 /// None of the output has timestamps, so the picture changes only when the output does.
-fn record_session(sh: &Shell) -> Result<Vec<String>> {
-    let holdfast = build::profile_dir("debug").join("holdfast");
+fn record_session(sh: &Shell, holdfast: &Path) -> Result<Vec<String>> {
     let temporary = sh.create_temp_dir()?;
-    // `dev` watches the file's directory, so that must not hold the replicas' data.
-    let demo = temporary.path().join("demo/demo.yaml");
-    sh.write_file(&demo, sh.read_file(MANIFESTS)?)?;
-    let mut dev = Command::new(&holdfast);
+    // `dev` watches this directory, so it must not hold the replicas' data.
+    let demo = temporary.path().join("demo");
+    cmd!(sh, "cp -r {MANIFESTS} {demo}").run()?;
+
+    let mut dev = Command::new(holdfast);
     dev.arg("dev")
         .arg(&demo)
         .env("TMPDIR", temporary.path())
@@ -67,30 +67,40 @@ fn record_session(sh: &Shell) -> Result<Vec<String>> {
         let printed = cmd!(sh, "{holdfast} {args...} --endpoints {endpoints}").read()?;
         Ok(format!("$ holdfast {command}\n{printed}\n"))
     };
+    let edit = |script: &str, file: &str| -> Result<String> {
+        cmd!(sh, "sed -i {script} {demo}/{file}").run()?;
+        Ok(format!("$ sed -i {script} demo/{file}"))
+    };
 
     let floating_before = query("floating list")?;
-    let egress_before = query("egress list")?;
-
-    let script = FAIL_NODE;
-    cmd!(sh, "sed -i {script} {demo}").run()?;
+    let move_pod = edit("s/node-1/node-2/", "db-2.yaml")?;
     output
         .find(|line| line.contains("Pod default/db-2"))
         .context("no floating IP moved")?;
     let floating_after = query("floating list")?;
+    ensure!(floating_before != floating_after, "no floating IP moved");
+
+    let egress_before = query("egress list")?;
+    let fail_node = edit("s/True/False/", "node-1.yaml")?;
+    output
+        .find(|line| line.contains("Egress web"))
+        .context("the egress IP did not move")?;
     let egress_after = query("egress list")?;
     ensure!(egress_before != egress_after, "the egress IP did not move");
 
-    let start = format!("$ cp {MANIFESTS} demo.yaml; holdfast dev demo.yaml >/dev/null &\n");
     let session = [
-        start.as_str(),
+        "# Files stand in for the Kubernetes API.",
+        &format!("$ cp -r {MANIFESTS} demo; holdfast dev demo >/dev/null &\n"),
         "# Each Pod of the StatefulSet has its own IP, on the Node where it runs.",
-        floating_before.as_str(),
+        &floating_before,
+        "# Move db-2 to node-2. Its floating IP follows it.",
+        &move_pod,
+        &floating_after,
         "# The web Pods share one egress IP.",
-        egress_before.as_str(),
-        "# node-1 fails, and its Pods return on node-2. The IPs move, and stay the same.",
-        &format!("$ sed -i '{FAIL_NODE}' demo.yaml"),
-        floating_after.as_str(),
-        egress_after.as_str(),
+        &egress_before,
+        "# Mark node-1 as not ready. The egress IP fails over.",
+        &fail_node,
+        &egress_after,
     ]
     .join("\n");
     Ok(session.lines().map(str::to_owned).collect())

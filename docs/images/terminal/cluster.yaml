@@ -1,10 +1,5 @@
-# The cluster in the README's picture: two Nodes, a StatefulSet whose three Pods have floating IPs, and an Egress.
-# `cargo xtask screenshot` runs `holdfast dev` on a copy of this file.
-apiVersion: v1
-kind: Node
-metadata: {name: node-1, labels: {kubernetes.io/os: linux}}
-status: {conditions: [{type: Ready, status: "True"}]}
----
+# The cluster in terminal.svg: two Nodes, a StatefulSet whose three Pods have floating IPs, and an Egress.
+# `cargo xtask screenshot` runs `holdfast dev` on a copy of this directory.
 apiVersion: v1
 kind: Node
 metadata: {name: node-2, labels: {kubernetes.io/os: linux}}
@@ -48,16 +43,6 @@ metadata:
   annotations: {holdfast.dev/floating-ip-pools: lan}
   ownerReferences: [{apiVersion: apps/v1, kind: StatefulSet, name: db, uid: default/db, controller: true}]
 spec: {nodeName: node-2, containers: [{name: db, image: "busybox:1.37"}]}
-status: {phase: Running}
----
-apiVersion: v1
-kind: Pod
-metadata:
-  name: db-2
-  labels: {app: db}
-  annotations: {holdfast.dev/floating-ip-pools: lan}
-  ownerReferences: [{apiVersion: apps/v1, kind: StatefulSet, name: db, uid: default/db, controller: true}]
-spec: {nodeName: node-1, containers: [{name: db, image: "busybox:1.37"}]}
 status: {phase: Running}
 ---
 apiVersion: crd.antrea.io/v1beta1
