@@ -1,6 +1,16 @@
 //! Holdfast's gRPC API: its `.proto` files, the types generated from them, and a thin client.
 //!
 //! This crate must never depend on the ledger or on Raft, so that a client needs neither.
+//!
+//! | module | has |
+//! |---|---|
+//! | `generated` | the types of the `.proto` files, which the crate's root re-exports |
+//! | [`client`] | the client, with failover between endpoints and a retry policy for each call |
+//! | [`connection`], [`tls`], [`host`] | the TCP transport, mTLS, and the syntax of endpoints |
+//! | `failure`, `timestamp` | the encoding of a refusal's details, and of times |
+//! | [`escape`] | escapes text from users for a terminal, a log or a metric label |
+//! | `session`, `floating`, [`topology`] | the messages of an agent's session |
+//! | [`gateway`], [`pace`], [`sandbox`] | what the leader and the agents must compute alike |
 
 pub mod client;
 pub mod connection;

@@ -8,8 +8,8 @@
 //! | `files` | writes files atomically |
 //! | `controller` | calls the leader |
 //! | `netlink` | programs links, routes, nftables and conntrack |
-//! | `bgp` | announces egress IPs to routers |
-//! | `egress` | hosts egress IPs, and steers and SNATs their traffic |
+//! | `bgp` | announces egress IPs and floating IPs to routers |
+//! | `egress` | hosts egress IPs and floating IPs, and steers and translates their traffic |
 //! | `ipam` | serves ADD and DEL |
 //! | `journal` | stores the Node's attachments, and decides which ADDs succeed without the controller |
 //! | `health` | serves metrics and readiness |

@@ -10,12 +10,25 @@
 //! This crate must never know about Raft, tokio, Kubernetes, a clock or randomness: two replicas
 //! that apply the same entries must hold the same rows, byte for byte.
 //!
-//! Each module depends only on those before it in this order: `address`; `owner_kind`, `object`,
-//! `holder`, `mode`, `settings`, `stamp`, `address_user`; `tenant_denial`, `withheld`, `waiting`,
-//! `codec`, `conflict`, `pool_options`;
-//! `command`, `selector_text`, `adopt`, `attachment`, `set_aside`, `floating`, `session`,
-//! `witness`, `remembered`, `entry`; `outcome`, `change`; `row`, `layouts`, `packed`, `kinds`; then
-//! `free_space` and `scheduler`, `ledger`, `dry_run`, and `store`.
+//! Each module depends only on those before it:
+//!
+//! | modules | have |
+//! |---|---|
+//! | `address` | IP addresses, families and ranges |
+//! | `owner_kind`, `object`, `holder` | the IDs of objects, and who can hold an IP |
+//! | `mode`, `settings`, `stamp`, `address_user` | the cluster's settings, a row's last change, and objects that only name an IP |
+//! | `tenant_denial`, `withheld`, `waiting` | why an IP is not allocated |
+//! | `codec`, `conflict`, `pool_options` | the binary encoding, adoption's conflicts, and a pool's options |
+//! | `command`, `selector_text`, `adopt`, `attachment`, `set_aside`, `floating`, `session`, `witness`, `remembered`, `entry` | the input: commands by subject, and the log entry that contains them |
+//! | `outcome`, `change` | the output: each command's result, and the change feed |
+//! | `row`, `layouts`, `packed`, `kinds` | the state: rows, their versioned encodings, and their tables |
+//! | `free_space`, `scheduler` | the search for free IPs, and for an egress IP's Node |
+//! | `ledger` | [`Ledger::apply`]. Start here: it has a map of the commands. |
+//! | `dry_run`, `store` | a private copy of the ledger, and its rows and history in sled |
+//!
+//! Beside these, `pool_spec` validates a pool, `rules` has the cluster versions, `time_note` says
+//! whether the ledger's time may lag, `keys` encodes sled's keys, and `run_set` finds runs of free
+//! IPs.
 
 pub mod address;
 pub mod address_user;
