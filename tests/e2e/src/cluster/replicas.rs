@@ -14,6 +14,8 @@ use super::nodes::Cluster;
 use crate::lan::{Fixture, RUNTIME};
 use crate::manual::{Page, Terminal};
 
+const INSTALL_REFERENCE: &str = "docs/reference/install.md";
+
 /// Three replicas, and an agent on each Node.
 pub struct Replicas {
     pub cluster: Cluster,
@@ -25,14 +27,14 @@ pub struct Replicas {
 impl Replicas {
     /// Installs with kustomize as the manual says, on Nodes that have no network.
     pub async fn deploy(cluster: Cluster) -> Replicas {
-        Replicas::install(cluster, "docs/install.md", "With agents", &manifests()).await
+        Replicas::install(cluster, INSTALL_REFERENCE, "With agents", &manifests()).await
     }
 
     /// Installs with Helm as the manual says, on ordinary Nodes.
     pub async fn deploy_with_helm(cluster: Cluster) -> Replicas {
         Replicas::install(
             cluster,
-            "docs/install.md",
+            INSTALL_REFERENCE,
             "Example with both features",
             &chart(),
         )

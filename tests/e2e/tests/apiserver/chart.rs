@@ -181,6 +181,30 @@ fn every_helm_keeps_crds_pools_and_volumes() {
     });
 }
 
+/// kind returns while its workers still have the taint `not-ready`.
+#[test]
+fn nodes_that_are_not_ready_get_volumes_as_a_last_resort() {
+    let control_plane = new_control_plane();
+    let operator = Operator {
+        control_plane: &control_plane,
+        helm: HELMS[2],
+    };
+    operator.add_nodes("a b c d e");
+    operator.run(
+        "kubectl taint node a b c d node.kubernetes.io/not-ready:NoSchedule
+         kubectl taint node b node.kubernetes.io/not-ready:NoExecute
+         kubectl taint node a node-role.kubernetes.io/control-plane:NoSchedule",
+    );
+
+    let install = format!("{INSTALL} --set storage.local.enabled=true");
+    operator.refuses(
+        &format!("{install},replicas=5"),
+        "these are schedulable: [b c d e]",
+    );
+    operator.run(&install);
+    assert_eq!(operator.nodes(), "e b c");
+}
+
 fn an_upgrade_from_the_first_release_upgrades_only_our_outdated_crds(operator: &Operator) {
     operator.run("kubectl wait --for=condition=Established crds --all");
     let before = operator.run(CRDS);
@@ -565,7 +589,7 @@ fn the_manifest_of_the_readme_applies() {
 
 #[test]
 fn the_manifest_of_the_bridged_example_applies_after_its_pools() {
-    let page = include_str!("../../../../docs/bridged-example.md");
+    let page = include_str!("../../../../docs/cni-ipam.md");
     let pools = extract_between(page, "[pools](", ")");
     let manifest = extract_between(page, "```yaml\n", "```");
 

@@ -1,4 +1,4 @@
-//! The install page and the bridged example, from a cluster that has nothing of Holdfast.
+//! The install page and the IPAM plugin's example, from a cluster without Holdfast.
 
 use holdfast_e2e::manual::Page;
 
@@ -21,7 +21,7 @@ pub fn install(reader: &Reader) {
 }
 
 pub async fn three_commands_lead_from_its_install_to_its_egress_ip(reader: &Reader) {
-    let page = Page::read("docs/bridged-example.md");
+    let page = Page::read("docs/cni-ipam.md");
     let example = page.section("Run the example");
     assert!(
         example.steps.len() <= 3,
@@ -32,9 +32,7 @@ pub async fn three_commands_lead_from_its_install_to_its_egress_ip(reader: &Read
     let file = include_str!("../../../../../deploy/example-db.yaml");
     let (_comment, manifest) = file.split_once('\n').expect("several lines");
     assert!(
-        page.section("What you write").steps[0]
-            .command
-            .contains(manifest),
+        page.section("Example").steps[0].command.contains(manifest),
         "the page shows another manifest"
     );
 

@@ -144,13 +144,19 @@ fn the_pages_on_multus_networks(reader: &Reader) {
 }
 
 fn the_pages_on_the_default_network(reader: &Reader) {
-    let (setup, removal) = Page::read("docs/cni-ipam.md").split_at("Uninstall");
+    // The page's example has a case of its own, in `install`.
+    let (_example, rest) =
+        Page::read("docs/cni-ipam.md").split_at("Use it for the default Pod network");
+    let (setup, removal) = rest.split_at("Uninstall");
+    let (stateful_set, stateful_set_removal) =
+        Page::read("docs/statefulset-ips.md").split_at("Remove the example");
     let mut terminal = reader.open_terminal();
 
     terminal.follow(&setup);
-    for page in ["docs/statefulset-ips.md", "docs/multi-tenancy.md"] {
-        terminal.follow(&Page::read(page));
-    }
+    terminal.follow(&stateful_set);
+    terminal.follow(&Page::read("docs/reference/pools.md"));
+    terminal.follow(&stateful_set_removal);
+    terminal.follow(&Page::read("docs/multi-tenancy.md"));
     terminal.follow(&removal);
 
     terminal.finish();
