@@ -102,7 +102,7 @@ spec:
             # An upgrade can be rolled back for this long: see docs/operations/upgrade.md.
             - name: HOLDFAST_ROLLBACK_WINDOW
               value: 24h
-            # This applies only to a new ledger: see docs/statefulset-ips.md#allocation-order.
+            # This applies only to a new ledger: see docs/reference/pools.md#allocation-order.
             - name: HOLDFAST_ALLOCATION_ORDER
               value: reuse-last
             # The leader replaces empty members and the volumes of deleted Nodes: see self-repair.yaml.

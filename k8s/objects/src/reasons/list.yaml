@@ -565,7 +565,7 @@ events:
   - reason: NodeMisconfigured
     type: Warning
     object: Node
-    meaning: A [node check](../cni-ipam.md#node-checks) fails, the agent is rejected or cannot write its networks, or the egress gateway warns.
+    meaning: A [node check](../reference/cni-ipam.md#node-checks) fails, the agent is rejected or cannot write its networks, or the egress gateway warns.
     remedy: The message names the remedy.
   - reason: CapacityClamped
     type: Warning
