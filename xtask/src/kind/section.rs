@@ -12,8 +12,18 @@ pub struct Step {
     pub shown: Vec<String>,
 }
 
-/// Reads the `bash` blocks and the indented blocks between a heading and the next one.
+/// Reads a section that can serve as a test, because it shows the output of a command.
 pub fn read_steps(page: &str, heading: &str) -> Result<Vec<Step>> {
+    let steps = read_commands(page, heading)?;
+    ensure!(
+        steps.iter().any(|step| !step.shown.is_empty()),
+        "the section {heading:?} is missing, or shows no output: expected a `$ command` with its output"
+    );
+    Ok(steps)
+}
+
+/// Reads the `bash` blocks and the indented blocks between a heading and the next one.
+pub fn read_commands(page: &str, heading: &str) -> Result<Vec<Step>> {
     let is_start =
         |line: &str| line.starts_with('#') && line.trim_start_matches(['#', ' ']) == heading;
     let mut lines = page
@@ -40,10 +50,6 @@ pub fn read_steps(page: &str, heading: &str) -> Result<Vec<Step>> {
         steps.extend(split_block(&block));
     }
 
-    ensure!(
-        steps.iter().any(|step| !step.shown.is_empty()),
-        "the section {heading:?} is missing, or shows no output: expected a `$ command` with its output"
-    );
     Ok(steps)
 }
 

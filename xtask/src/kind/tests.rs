@@ -25,6 +25,32 @@ fn the_readme_creates_a_cluster_before_it_shows_a_result() {
     assert!(first_steps.any(|step| step.command.starts_with("kind create cluster")));
 }
 
+/// `kind create cluster` does not wait for the workers, not even with `--wait`.
+#[test]
+fn both_pages_wait_for_the_nodes_of_kind_before_they_install() {
+    let sh = open_checkout().unwrap();
+
+    for (page, heading) in [
+        ("README.md", HEADING),
+        ("docs/quick-start.md", "Install it in a cluster"),
+    ] {
+        let steps = section::read_commands(&sh.read_file(page).unwrap(), heading).unwrap();
+        let find = |start: &str| {
+            let position = steps
+                .iter()
+                .position(|step| step.command.starts_with(start));
+            position.unwrap_or_else(|| panic!("{page} has no `{start}`"))
+        };
+
+        let order = [
+            "kind create cluster",
+            "kubectl wait --for condition=Ready nodes --all",
+            "helm install",
+        ];
+        assert!(order.map(find).is_sorted(), "{page}");
+    }
+}
+
 #[test]
 fn both_forms_of_block_run_in_order_and_without_the_variables_of_xtask() {
     let (outcome, ran) = run_section(
