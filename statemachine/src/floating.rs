@@ -4,11 +4,11 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Labels, PodOwner};
+use crate::command::{Labels, PodOwner, ReserveSpec};
 pub use crate::object::FLOATING_LABEL as LABEL;
 use crate::set_aside::PodIdentity;
 use crate::stamp::Stamp;
-use crate::{Name, PoolId, Revision};
+use crate::{Family, Name, PoolId, Revision};
 
 /// The most floating IPs on one Node, beside its egress IPs.
 pub const PER_NODE_MAX: usize = 255;
@@ -31,6 +31,37 @@ pub struct Float {
     pub pod_ips: Vec<IpAddr>,
     /// Any text that differs between its sandboxes.
     pub sandbox: Option<Name>,
+}
+
+impl Float {
+    /// Whether a reservation asks for the same as this Pod of its StatefulSet: R29.12.
+    pub fn matches_spec(&self, spec: &ReserveSpec, ordinal: u32) -> bool {
+        Family::ALL.into_iter().all(|family| {
+            let requested = find_of_family(&self.addresses, family);
+            self.matches_spec_in(spec, ordinal, family, requested)
+        })
+    }
+
+    /// The same for one family, of which the Pod may get only `requested`.
+    pub(crate) fn matches_spec_in(
+        &self,
+        spec: &ReserveSpec,
+        ordinal: u32,
+        family: Family,
+        requested: Option<IpAddr>,
+    ) -> bool {
+        self.names_pools_of(spec, ordinal) && spec.fixed_for(ordinal, family) == requested
+    }
+
+    /// Whether a reservation wants addresses for this ordinal from just the Pod's pools.
+    pub(crate) fn names_pools_of(&self, spec: &ReserveSpec, ordinal: u32) -> bool {
+        spec.wanted().contains(&ordinal) && spec.pools == self.pools
+    }
+}
+
+pub(crate) fn find_of_family(addresses: &[IpAddr], family: Family) -> Option<IpAddr> {
+    let mut all = addresses.iter().copied();
+    all.find(|address| Family::of(*address) == family)
 }
 
 /// Where a Pod with floating IPs runs. The key is its UID.

@@ -43,6 +43,11 @@ pub(crate) fn pins_floating_ips(in_force: Rules) -> bool {
     in_force >= 6
 }
 
+/// From cluster version 6 on, the row of a Pod with floating IPs has its Namespace's labels: R29.6.
+pub(crate) fn stores_floating_labels(in_force: Rules) -> bool {
+    in_force >= 6
+}
+
 /// From cluster version 6 on, a floating pool inherits the addresses of a deleted pool: R29.16.
 pub(crate) fn inherits_deleted_pools(in_force: Rules) -> bool {
     in_force >= 6

@@ -127,7 +127,7 @@ impl Ledger {
     /// Records a Pod's Node, sandbox, Pod IPs and Namespace labels, if any has changed: R29.6.
     fn record_floating_pod(&mut self, float: &Float, node: &Name) {
         let pod = &float.pod;
-        let namespace_labels = if rules::inherits_deleted_pools(self.now.rules) {
+        let namespace_labels = if rules::stores_floating_labels(self.now.rules) {
             pod.namespace_labels.clone()
         } else {
             Labels::new()

@@ -8,33 +8,9 @@ use super::rejections::{malformed, unknown};
 use super::returning::Claimant;
 use super::tenants::Tenant;
 use crate::command::{Owner, PodOwner};
-use crate::floating::{Float, LABEL};
+use crate::floating::{Float, LABEL, find_of_family};
 use crate::row::{Holder, RunningRow};
 use crate::{Event, Family, Name, PoolId, PoolKind, Rejection, Source, rules};
-
-/// Where a Pod gets the floating IPs that it lacks.
-#[derive(Default)]
-struct FloatingPlan {
-    /// The addresses that its ordinal holds already.
-    reserved: Vec<IpAddr>,
-    /// The pools that must allocate the others.
-    pools: Vec<Name>,
-    /// The addresses that it requests from those pools.
-    requested: Vec<IpAddr>,
-}
-
-fn find_of_family(addresses: &[IpAddr], family: Family) -> Option<IpAddr> {
-    let mut all = addresses.iter().copied();
-    all.find(|address| Family::of(*address) == family)
-}
-
-fn list_named_pools(float: &Float) -> Vec<PoolId> {
-    let to_id = |name: &Name| PoolId {
-        kind: PoolKind::ExternalIpPool,
-        name: name.clone(),
-    };
-    float.pools.iter().map(to_id).collect()
-}
 
 impl Ledger {
     /// Whether the ledger stores which floating IPs each Pod has, so that they never change.
@@ -55,7 +31,7 @@ impl Ledger {
     ) -> Result<(), Rejection> {
         let pod = &float.pod;
         let plan = self.plan_floating_ips(float);
-        self.pin_floating_ips(pod, &plan.reserved);
+        self.record_floating_ips(pod, &plan.reserved);
 
         // The Node decides between the pools, unless the Pod has its addresses from another ledger.
         let is_due = float.node.is_some() || self.is_adopting();
@@ -68,125 +44,6 @@ impl Ledger {
         // A family that is unavailable must not keep the other from following the Pod's sandbox.
         let held = self.list_floating_ips_of(&pod.namespace, &pod.name, &pod.uid);
         if held.is_empty() { allocated } else { Ok(()) }
-    }
-
-    fn plan_floating_ips(&self, float: &Float) -> FloatingPlan {
-        let pod = &float.pod;
-        let ordinal = self
-            .find_floating_binding(&pod.uid)
-            .or_else(|| pod.ordinal.clone());
-        let at = ordinal.as_ref();
-        let held = self.list_floating_ips_of(&pod.namespace, &pod.name, &pod.uid);
-        let named = list_named_pools(float);
-
-        let mut plan = FloatingPlan::default();
-        for family in Family::ALL {
-            let requested = self.choose_request(float, at, family);
-            let is_corrected = self.is_adopting()
-                && at.is_some()
-                && requested.is_some_and(|it| !held.contains(&it));
-            if find_of_family(&held, family).is_some() && !is_corrected {
-                continue;
-            }
-
-            let pools = self.pools_of_family(&named, family);
-            if let Some(address) = at.and_then(|at| self.find_reserved(at, &pools, requested)) {
-                plan.reserved.push(address);
-            } else if !at.is_some_and(|at| self.matches_spec(at, float, family, requested)) {
-                self.plan_allocation(&mut plan, float, &pools, requested);
-            }
-        }
-
-        // A pool that is unknown has no family. It may be the one that a new Pod prefers.
-        let is_new = held.is_empty() && plan.reserved.is_empty() && plan.requested.is_empty();
-        let is_waiting = at.is_some_and(|at| self.names_pools_of_spec(at, float));
-        if is_new && !is_waiting && !self.is_adopting() {
-            plan.pools.clone_from(&float.pools);
-        }
-        plan
-    }
-
-    /// The only address of a family that a Pod may get, if there is one: R29.10, R29.14.
-    fn choose_request(
-        &self,
-        float: &Float,
-        at: Option<&Ordinal>,
-        family: Family,
-    ) -> Option<IpAddr> {
-        let requested = find_of_family(&float.addresses, family);
-        let pinned =
-            at.and_then(|at| find_of_family(self.reported_addresses(at, &float.pod.uid), family));
-
-        // The Pod knows better than a backup.
-        if self.is_adopting() {
-            requested.or(pinned)
-        } else {
-            pinned.or(requested)
-        }
-    }
-
-    /// The address of its ordinal that a Pod gets from these pools, which have one family: R29.11.
-    fn find_reserved(
-        &self,
-        (id, ordinal): &Ordinal,
-        pools: &[PoolId],
-        requested: Option<IpAddr>,
-    ) -> Option<IpAddr> {
-        let mut candidates = self.addresses_of_ordinal(id, *ordinal);
-        candidates.retain(|address| requested.is_none_or(|requested| requested == *address));
-
-        // The pool of a running Pod may have been renamed since it got the address: R29.14.
-        if !(self.is_adopting() && requested.is_some()) {
-            candidates.retain(|address| self.find_pool_containing(pools, *address).is_some());
-        }
-
-        candidates.into_iter().min_by_key(|address| {
-            self.current_address(id, *ordinal, Family::of(*address)) != Some(*address)
-        })
-    }
-
-    /// Whether a reservation wants addresses for this ordinal from just the Pod's pools.
-    fn names_pools_of_spec(&self, (id, ordinal): &Ordinal, float: &Float) -> bool {
-        let row = self.tables().reservations().get(id);
-        row.and_then(|row| row.spec.as_ref())
-            .is_some_and(|spec| spec.wanted().contains(ordinal) && spec.pools == float.pools)
-    }
-
-    /// Whether a Pod asks for what its reservation asks for, and so waits with it: R29.12.
-    fn matches_spec(
-        &self,
-        at: &Ordinal,
-        float: &Float,
-        family: Family,
-        requested: Option<IpAddr>,
-    ) -> bool {
-        let row = self.tables().reservations().get(&at.0);
-        let fixed = row.and_then(|row| row.spec.as_ref()?.fixed_for(at.1, family));
-
-        // No reservation allocates during an adoption.
-        !self.is_adopting() && self.names_pools_of_spec(at, float) && fixed == requested
-    }
-
-    /// Adds the allocation of one family, whose pools these are.
-    fn plan_allocation(
-        &self,
-        plan: &mut FloatingPlan,
-        float: &Float,
-        pools: &[PoolId],
-        requested: Option<IpAddr>,
-    ) {
-        plan.requested.extend(requested);
-        match requested.map(|address| self.find_pool_containing(pools, address)) {
-            // The state of the Pod's other pools must not cost it this address.
-            Some(Some(pool)) => plan.pools.push(pool.name.clone()),
-            // The rejection names them all.
-            Some(None) => plan.pools.clone_from(&float.pools),
-            // An address that seems free during an adoption may be in use: R16.7.
-            None if self.is_adopting() => {}
-            None => plan
-                .pools
-                .extend(pools.iter().map(|pool| pool.name.clone())),
-        }
     }
 
     /// Allocates an address of each family of these pools, or changes nothing: R29.5, R29.12.
@@ -204,12 +61,11 @@ impl Ledger {
 
         if self.is_adopting() {
             // An address that seems free during an adoption may be in use: R16.7.
-            let mut families = pools.iter().map(|pool| self.family_of(pool));
-            if !families.all(|family| {
-                family
-                    .and_then(|it| find_of_family(requested, it))
-                    .is_some()
-            }) {
+            let is_requested = |pool: &PoolId| {
+                let family = self.family_of(pool);
+                family.is_some_and(|family| find_of_family(requested, family).is_some())
+            };
+            if !pools.iter().all(is_requested) {
                 return Err(Rejection::NotAdopted);
             }
         } else if let Some(node) = &float.node
@@ -276,7 +132,7 @@ impl Ledger {
         let outcome = self.allocate_for_new_owner(claimant, pools, requested)?;
 
         let addresses: Vec<IpAddr> = outcome.granted.iter().map(|run| run.first).collect();
-        self.pin_floating_ips(pod, &addresses);
+        self.record_floating_ips(pod, &addresses);
 
         if self.tables().reservations()[&id].spec.is_some() {
             self.reconcile_reservation(&id, None);
@@ -321,9 +177,11 @@ impl Ledger {
     }
 
     /// Stores that a bound Pod has these addresses of its ordinal, beside those of other families.
-    fn pin_floating_ips(&mut self, pod: &PodOwner, new: &[IpAddr]) {
-        let binding = self.find_floating_binding(&pod.uid);
-        let Some(at) = binding.filter(|_| !new.is_empty()) else {
+    fn record_floating_ips(&mut self, pod: &PodOwner, new: &[IpAddr]) {
+        if new.is_empty() {
+            return;
+        }
+        let Some(at) = self.find_floating_binding(&pod.uid) else {
             return;
         };
 
@@ -343,7 +201,7 @@ impl Ledger {
 
     /// Stores the floating IPs that R7.8 derives for each bound Pod: R29.15. Call it just before
     /// the cluster version rises to one that derives none.
-    pub(super) fn pin_derived_floating_ips(&mut self) {
+    pub(super) fn record_derived_floating_ips(&mut self) {
         let tables = self.tables();
         let floating = tables.reservations().keys().filter(|id| id.is_floating());
         let ordinals = floating.flat_map(|id| {

@@ -6,7 +6,8 @@
 //! - commands: `pools`, `reservations`, `release`, `grants`, `pods`, `lost`, `egresses`, `nodes`,
 //!   `settings`, `sweep`, `observe`, `adopt`, `agents`, `attachments`, `networks`, `sessions`,
 //!   `witnesses`, `exclusions`, `withheld`, `running`, `address_conflict`, `ipam_claims`,
-//!   `set_aside`, `records`, `retained_pods`, `reported`, `floating`, `floating_allocation`;
+//!   `set_aside`, `records`, `retained_pods`, `reported`, `floating`, `floating_plan`,
+//!   `floating_allocation`;
 //! - reconciliation: `work` applies what `plan` and `retention` decide, `waiting` retries pending
 //!   requests, and `inheritance` passes a deleted pool's addresses to its successor;
 //! - allocation: `tenants` filters the pools, `returning` and `search` find addresses, `holding`
@@ -26,6 +27,7 @@ mod egresses;
 mod exclusions;
 mod floating;
 mod floating_allocation;
+mod floating_plan;
 mod grants;
 mod holding;
 mod identities;

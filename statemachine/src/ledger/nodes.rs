@@ -60,6 +60,13 @@ struct EntryCauses {
 }
 
 impl Ledger {
+    /// Whether Kubernetes has lost a Node: it is not `Ready`, or deleted. The status of its Pods is
+    /// then stale, and no kubelet finishes their deletion.
+    pub fn is_node_down(&self, node: &Name) -> bool {
+        let row = self.tables().nodes().get(node);
+        row.is_none_or(|row| row.kubelet != Kubelet::Ready)
+    }
+
     /// Creates or updates a Node. One that is recreated or out of service loses its agent: R11.3,
     /// R11.39, R11.41.
     pub(super) fn put_node(

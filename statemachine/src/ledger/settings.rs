@@ -85,7 +85,7 @@ impl Ledger {
             }
 
             if crate::rules::pins_floating_ips(to) && !self.pins_floating_ips() {
-                self.pin_derived_floating_ips();
+                self.record_derived_floating_ips();
             }
             self.emit(Event::Rules { from, to });
             self.now.rules = to;
