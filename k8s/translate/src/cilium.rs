@@ -38,7 +38,7 @@ pub fn parse_cilium_request(
         name,
     });
     let request = check_policy(policy, &mut diagnostics);
-    diagnostics.finish(None).map(|_| request)
+    diagnostics.finish(Vec::new()).map(|_| request)
 }
 
 pub(super) fn check_policy(

@@ -110,14 +110,14 @@ fn parse_selectors(
 pub fn egress_selectors(name: &Name, applied_to: &AppliedTo) -> Option<(Selector, Selector)> {
     let mut diagnostics = Diagnostics::new(egress_ref(name));
     let both = parse_selectors(applied_to, &mut diagnostics);
-    diagnostics.finish(None).ok().and(both)
+    diagnostics.finish(Vec::new()).ok().and(both)
 }
 
 /// Parses the valid steering annotations of an Egress, and returns whether all of them are valid.
 pub fn parse_steering_leniently(egress: &Egress) -> (Steering, bool) {
     let mut diagnostics = Diagnostics::new(egress_ref(&egress.metadata.name));
     let readable = parse_steering(&egress.metadata.annotations, &mut diagnostics);
-    (readable, diagnostics.finish(None).is_ok())
+    (readable, diagnostics.finish(Vec::new()).is_ok())
 }
 
 fn egress_ref(name: &Name) -> ObjectRef {

@@ -117,7 +117,7 @@ pub fn translate_pod(
         float.addresses = select_floating(fixed);
         float.identity = check_identity(pod, &mut diagnostics);
     }
-    diagnostics.finish(None).map(|_| float)
+    diagnostics.finish(Vec::new()).map(|_| float)
 }
 
 /// An ordinal's address of each family, from a list of those of all ordinals.

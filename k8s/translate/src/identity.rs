@@ -31,7 +31,7 @@ pub fn parse_identity(object: &Object) -> Result<Option<PodIdentity>, Vec<FieldP
 
     let mut diagnostics = Diagnostics::new(object.reference());
     let identity = check_identity(pod, &mut diagnostics);
-    diagnostics.finish(None).map(|_| identity)
+    diagnostics.finish(Vec::new()).map(|_| identity)
 }
 
 pub(super) fn check_identity(pod: &Pod, diagnostics: &mut Diagnostics) -> Option<PodIdentity> {

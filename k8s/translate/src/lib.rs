@@ -92,7 +92,7 @@ pub fn parse_selector(
 ) -> Result<Selector, Vec<FieldProblem>> {
     let mut diagnostics = Diagnostics::new(object);
     let selector = diagnostics.parse_selector(at, written);
-    diagnostics.finish(None).map(|_| selector)
+    diagnostics.finish(Vec::new()).map(|_| selector)
 }
 
 /// The translation of a set of objects.
@@ -237,19 +237,20 @@ pub fn translate_among(
 
     let excluded = accepted.exclude.clone();
     let accepted_options = accepted.options.clone();
-    let action = match object {
+    let actions = match object {
         Object::Namespace(namespace) => {
             diagnostics.check_namespace(namespace);
-            None
+            Vec::new()
         }
-        Object::Network(_) => None,
+        Object::Network(_) => Vec::new(),
         Object::IpamClaim(claim) => {
-            ipam_claim::translate_claim(claim, namespace, &accepted, lookup, &mut diagnostics)
-                .map(Action::Reserve)
+            let reserve =
+                ipam_claim::translate_claim(claim, namespace, &accepted, lookup, &mut diagnostics);
+            Vec::from_iter(reserve.map(Action::Reserve))
         }
         Object::CiliumPolicy(policy) => {
             cilium::check_policy(policy, &mut diagnostics);
-            None
+            Vec::new()
         }
         Object::IpPool(pool) => {
             diagnostics.parse_or_fallback(
@@ -259,37 +260,36 @@ pub fn translate_among(
                 None,
                 "false",
             );
-            Some(Action::PutPool(pool::translate_ip_pool(
-                pool,
-                accepted.tenants,
-                &mut diagnostics,
-            )))
+            let put = pool::translate_ip_pool(pool, accepted.tenants, &mut diagnostics);
+            vec![Action::PutPool(put)]
         }
         Object::ExternalIpPool(pool) => {
             let mut put = pool::translate_external_ip_pool(pool, &mut diagnostics);
             put.tenants = pool::parse_tenants(&pool.metadata, accepted.tenants, &mut diagnostics);
-            Some(Action::PutPool(put))
+            vec![Action::PutPool(put)]
         }
-        Object::Node(node) => Some(Action::PutNode(node::translate_node(
+        Object::Node(node) => vec![Action::PutNode(node::translate_node(
             node,
             &mut diagnostics,
-        ))),
-        Object::Pod(pod) => pod::translate_pod(pod, namespace, lookup, &mut diagnostics),
-        Object::StatefulSet(set) => Some(Action::Reserve(stateful_set::translate_stateful_set(
+        ))],
+        Object::Pod(pod) => {
+            pod::translate_pod(pod, namespace, lookup, &mut diagnostics).unwrap_or_default()
+        }
+        Object::StatefulSet(set) => stateful_set::translate_stateful_set(
             set,
             namespace,
             &accepted,
             lookup,
             &mut diagnostics,
-        ))),
-        Object::Egress(egress) => Some(Action::PutEgress(egress::translate_egress(
-            egress,
-            &mut diagnostics,
-        ))),
+        ),
+        Object::Egress(egress) => {
+            let put = egress::translate_egress(egress, &mut diagnostics);
+            vec![Action::PutEgress(put)]
+        }
     };
 
     let mut extension = Extension::default();
-    match (object, &action) {
+    match (object, actions.first()) {
         (_, Some(Action::PutPool(put))) => {
             extension.exclude =
                 pool::parse_exclusions(object.metadata(), put, excluded, &mut diagnostics);
@@ -307,7 +307,7 @@ pub fn translate_among(
     annotation_values::warn_of_unreported_values(object, &mut diagnostics);
     Ok(Translated {
         extension,
-        ..diagnostics.finish(action)?
+        ..diagnostics.finish(actions)?
     })
 }
 

@@ -86,7 +86,7 @@ pub(super) fn translate_pod(
     namespace: Option<&Namespace>,
     lookup: &dyn ObjectLookup,
     diagnostics: &mut Diagnostics,
-) -> Option<Action> {
+) -> Option<Vec<Action>> {
     let metadata = &pod.metadata;
     let uid = uid(Kind::Pod, metadata);
     if pod.spec.host_network {
@@ -95,11 +95,11 @@ pub(super) fn translate_pod(
     if is_gone(pod) {
         // Whatever its annotations say.
         let owner = OwnerRef::Pod(metadata.namespace(), metadata.name.clone());
-        return Some(Action::ReleaseGrant(ReleaseGrant {
+        return Some(vec![Action::ReleaseGrant(ReleaseGrant {
             owner,
             uid,
             revision: None,
-        }));
+        })]);
     }
     list_pod_claims(metadata, lookup, diagnostics);
     if owning_stateful_set(metadata).is_none() {
@@ -150,10 +150,11 @@ pub(super) fn translate_pod(
             pools,
         )
     };
-    let mut all = own.into_iter().chain(networks.into_iter().map(on));
-    let first = all.next();
-    diagnostics.further.extend(all);
-    first
+    Some(
+        own.into_iter()
+            .chain(networks.into_iter().map(on))
+            .collect(),
+    )
 }
 
 /// Keeps the networks of a Pod that its StatefulSet's template has, too. On one that was added to
@@ -255,7 +256,7 @@ pub fn pod_request_with_networks(
 
     let claims = list_pod_claims(metadata, lookup, &mut diagnostics);
     let launcher = Launcher::from_pod(metadata);
-    diagnostics.finish(None)?;
+    diagnostics.finish(Vec::new())?;
     let namespace_labels = namespace::labels(&metadata.namespace(), Some(within));
     Ok(PodRequest {
         uid: uid(Kind::Pod, metadata),

@@ -21,16 +21,15 @@ const REPLICAS_MAX: u32 = 1_000_000;
 /// Ordinals are below this: Kubernetes counts them in an int32.
 const ORDINALS_END: u64 = 1 << 31;
 
-/// Builds a StatefulSet's reservation. Without pools, or with `hostNetwork`, the result has no
-/// pools, which ends an earlier reservation. The commands for its networks are added to
-/// `diagnostics`.
+/// Builds a StatefulSet's reservation, and then the commands for its networks and floating IPs.
+/// Without pools, or with `hostNetwork`, the first has no pools, which ends an earlier reservation.
 pub(super) fn translate_stateful_set(
     set: &StatefulSet,
     within: Option<&Namespace>,
     accepted: &Accepted,
     lookup: &dyn ObjectLookup,
     diagnostics: &mut Diagnostics,
-) -> Reserve {
+) -> Vec<Action> {
     let metadata = &set.metadata;
     let (pools, mut fixed) = requested_pools_and_addresses(set, within, accepted, diagnostics);
     let replicas = set.spec.replicas.unwrap_or(1);
@@ -115,32 +114,30 @@ pub(super) fn translate_stateful_set(
     );
 
     // Until the rollout ends, Pods are still created from a template that asks for floating IPs.
-    let previous = floating_spec.filter(|_| !is_rolled_out(set));
-    let floating = floating.or(previous.map(|spec| (spec.pools.clone(), spec.fixed.clone())));
+    let floating = match (floating, floating_spec) {
+        (None, Some(spec)) if !is_rolled_out(set) => Some((spec.pools.clone(), spec.fixed.clone())),
+        (floating, _) => floating,
+    };
 
     let (own, mut networks) = split_by_network(&id, &layout, &fixed, accepted, lookup);
     networks.retain(|(of, _)| *of != floating_id);
     networks.extend(floating.map(|request| (floating_id, request)));
-    let left = accepted
+    let removed = accepted
         .networks
         .iter()
         .filter(|(id, _)| !layout.keeps_reservation(id) && networks.iter().all(|(of, _)| of != id));
-    let left: Vec<_> = left
+    let releases: Vec<_> = removed
         .map(|(id, row)| ReleaseReservation {
             id: id.clone(),
             uid: row.uid.clone(),
         })
         .collect();
 
-    diagnostics.further.extend(
-        networks
-            .into_iter()
-            .map(|(id, draws)| Action::Reserve(reserve(id, draws))),
-    );
-    diagnostics
-        .further
-        .extend(left.into_iter().map(Action::ReleaseReservation));
-    reserve(id, own)
+    let requests = [(id, own)].into_iter().chain(networks);
+    requests
+        .map(|(id, request)| Action::Reserve(reserve(id, request)))
+        .chain(releases.into_iter().map(Action::ReleaseReservation))
+        .collect()
 }
 
 fn check_ordinals(start: u32, replicas: u32, diagnostics: &mut Diagnostics) {

@@ -17,15 +17,12 @@ pub(super) struct Diagnostics {
     problems: Vec<FieldProblem>,
     unread: Vec<FieldProblem>,
     warnings: Vec<Warning>,
-    /// See [`Translated::further`].
-    pub(super) further: Vec<Action>,
 }
 
 impl Diagnostics {
     pub(super) fn new(object: ObjectRef) -> Diagnostics {
         Diagnostics {
             object,
-            further: Vec::new(),
             problems: Vec::new(),
             unread: Vec::new(),
             warnings: Vec::new(),
@@ -66,18 +63,18 @@ impl Diagnostics {
         });
     }
 
-    pub(super) fn finish(self, action: Option<Action>) -> Result<Translated, Vec<FieldProblem>> {
+    pub(super) fn finish(self, actions: Vec<Action>) -> Result<Translated, Vec<FieldProblem>> {
         let Diagnostics {
-            further,
             mut problems,
             unread,
             warnings,
             ..
         } = self;
         if problems.is_empty() {
+            let mut actions = actions.into_iter();
             return Ok(Translated {
-                action,
-                further,
+                action: actions.next(),
+                further: actions.collect(),
                 extension: Extension::default(),
                 warnings,
                 unread,
