@@ -357,7 +357,7 @@ impl Plan<'_> {
             "use a routed pool"
         };
         Some(format!(
-            "Cilium may take egress IP {address} as the source of NodePort and LoadBalancer connections, which break when \
+            "Cilium may take {address} as the source of NodePort and LoadBalancer connections, which break when \
              it moves: {remedy}"
         ))
     }

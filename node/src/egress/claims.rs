@@ -164,7 +164,7 @@ impl Claims {
         self.all.iter().filter_map(move |(address, claim)| {
             let mac = claim.find_duplicate(now)?;
             Some(format!(
-                "the host with MAC address {mac} also claims egress IP {address}, and may get its replies"
+                "the host with MAC address {mac} also claims {address}, and may get its replies"
             ))
         })
     }

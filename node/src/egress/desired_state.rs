@@ -107,6 +107,11 @@ impl DesiredState {
         changes_map || order.routes.iter().chain(ended).any(has_pod)
     }
 
+    /// The egress IPs among these assigned IPs, and the floating ones.
+    pub fn split_by_kind(&self, all: impl Iterator<Item = IpAddr>) -> (Vec<IpAddr>, Vec<IpAddr>) {
+        all.partition(|address| !self.floating.contains_key(address))
+    }
+
     /// The report that the kernel maps these floating IPs as ordered.
     pub fn digest_mappings(&self, mapped: impl Iterator<Item = IpAddr>) -> v1::FloatingMappings {
         let mut mappings = v1::FloatingMappings::default();

@@ -16,8 +16,7 @@ impl Plan<'_> {
         &self,
         sysctl: &dyn Fn(&str) -> Option<u32>,
     ) -> BTreeMap<String, String> {
-        let faults = self.orders.assignments.keys().filter_map(|address| {
-            let pod = self.orders.floating.get(address)?.pod_ip?;
+        let faults = self.list_ordered_mappings().filter_map(|(address, pod)| {
             let call = Family::from_address(pod)
                 .pick("bridge-nf-call-iptables", "bridge-nf-call-ip6tables");
             let is_on_bridge = || {
@@ -37,6 +36,20 @@ impl Plan<'_> {
             Some((address.to_string(), why))
         });
         faults.collect()
+    }
+
+    /// As in `FloatingMappings.ips_without_interface`.
+    pub fn list_ips_without_interface(&self) -> Vec<String> {
+        self.list_ordered_mappings()
+            .filter(|(address, _)| !self.floating.local.contains_key(address))
+            .map(|(address, _)| address.to_string())
+            .collect()
+    }
+
+    /// The floating IPs that are assigned to this Node, each with its Pod IP.
+    fn list_ordered_mappings(&self) -> impl Iterator<Item = (&IpAddr, IpAddr)> {
+        let assigned = self.orders.assignments.keys();
+        assigned.filter_map(|address| Some((address, self.orders.floating.get(address)?.pod_ip?)))
     }
 
     /// The faults that may be intended, or that stop only some clients. `filtered` has the floating

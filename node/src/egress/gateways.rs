@@ -60,6 +60,8 @@ struct Gateway {
     has_answered: bool,
     /// The probes since its last answer, of which the latest may still be on its way.
     unanswered: u8,
+    /// Whether it has answered since the Node has last mapped a floating IP to a Pod.
+    has_fresh_answer: bool,
     /// The hosted egress IPs whose traffic it may forward.
     egress_ips: BTreeSet<IpAddr>,
 }
@@ -67,6 +69,7 @@ struct Gateway {
 impl Gateway {
     fn record_answer(&mut self) {
         self.has_answered = true;
+        self.has_fresh_answer = true;
         self.unanswered = 0;
     }
 
@@ -85,9 +88,12 @@ impl Gateway {
 }
 
 /// The results so far.
+#[derive(PartialEq)]
 pub struct Findings {
     /// As in `NodeHealth.gateway_faults`.
     pub faults: BTreeMap<String, String>,
+    /// As in `FloatingMappings.pools_in_probing`.
+    pub pools_in_probing: Vec<String>,
     /// The gateways on whose network the Node may not be at all, each with the link that it tried.
     pub unconfirmed: Vec<(IpAddr, u32)>,
 }
@@ -99,6 +105,8 @@ pub struct Gateways {
     /// The families in which the Node has had a default route. No narrower one replaces that.
     had_default: BTreeSet<Family>,
     last_round: Option<Instant>,
+    /// The digests of the floating IPs that the Node maps.
+    mappings: BTreeSet<u64>,
 }
 
 impl Gateways {
@@ -148,6 +156,24 @@ impl Gateways {
                 gateway.egress_ips.extend(list_ips_routed_like(plan, pool));
             }
             self.by_pool.insert(pool.name.clone(), way);
+        }
+    }
+
+    /// Probes again for each new mapping. A Pod's readiness gate opens on the answer and stays open,
+    /// so one from before a fault must not count.
+    pub fn follow_mappings(&mut self, digests: &[u64]) {
+        let has_new = digests.iter().any(|digest| !self.mappings.contains(digest));
+        self.mappings = digests.iter().copied().collect();
+        if !has_new {
+            return;
+        }
+
+        for gateway in self.probed.values_mut() {
+            gateway.has_fresh_answer = false;
+        }
+        // An early round would count a probe as missed that is still on its way.
+        if !self.probed.values().any(Gateway::needs_repeat) {
+            self.last_round = None;
         }
     }
 
@@ -214,14 +240,6 @@ impl Gateways {
         }
     }
 
-    pub fn list_silent(&self) -> Vec<IpAddr> {
-        let silent = self
-            .probed
-            .iter()
-            .filter(|(_, gateway)| gateway.is_silent());
-        silent.map(|(target, _)| target.gateway).collect()
-    }
-
     pub fn list_findings(&self) -> Findings {
         let unconfirmed = self.probed.iter().filter(|(target, gateway)| {
             let limit = if gateway.has_answered {
@@ -231,7 +249,10 @@ impl Gateways {
             };
             target.source.is_none() && gateway.unanswered > limit
         });
+        let in_probing = self.by_pool.iter().filter(|(_, way)| self.is_probing(way));
+
         Findings {
+            pools_in_probing: in_probing.map(|(pool, _)| pool.clone()).collect(),
             faults: self
                 .by_pool
                 .iter()
@@ -241,6 +262,13 @@ impl Gateways {
                 .map(|(target, _)| (target.gateway, target.link))
                 .collect(),
         }
+    }
+
+    /// Whether no gateway has a fresh answer, and one may still give it.
+    fn is_probing(&self, way: &WayOut) -> bool {
+        let gateways = way.targets().iter().map(|target| &self.probed[target]);
+        let mut heard = gateways.filter(|gateway| !gateway.is_silent()).peekable();
+        heard.peek().is_some() && heard.all(|gateway| !gateway.has_fresh_answer)
     }
 
     /// Empty if there is none, and `None` while that is not known.
@@ -313,7 +341,8 @@ fn find_way_out(plan: &Plan, pool: &Pool, had_default: &BTreeSet<Family>) -> Opt
         })
     };
     if let Some(gateway) = pool.gateway {
-        return Some(WayOut::Gateways(vec![build_target(gateway.addr(), link)?]));
+        let target = build_target(gateway.addr(), link);
+        return Some(target.map_or(WayOut::Direct, |target| WayOut::Gateways(vec![target])));
     }
 
     let family = Family::from_address(address);

@@ -28,7 +28,11 @@ impl DataPlane {
             }
         }
 
+        let mapped = plan.mapped_floating_ips().map(|(address, _)| address);
+        let mut mappings = plan.orders.digest_mappings(mapped);
         self.gateways.choose_targets(&self.node, plan);
+        self.gateways.follow_mappings(&mappings.digests);
+
         let gateways = self.gateways.list_findings();
         let forwarding = self
             .forwarder
@@ -45,8 +49,8 @@ impl DataPlane {
         let mut health = plan.check_health(&self.node, &settings);
         health.gateway_faults = gateways.faults;
         health.warnings.extend(self.list_warnings(plan));
-        let mapped = plan.mapped_floating_ips().map(|(address, _)| address);
-        let mut mappings = plan.orders.digest_mappings(mapped);
+        mappings.pools_in_probing = gateways.pools_in_probing;
+        mappings.ips_without_interface = plan.list_ips_without_interface();
         mappings.warnings = plan.list_floating_warnings(&self.node, &self.drops.inbound);
 
         self.reporter.next.report.health = Some(health);

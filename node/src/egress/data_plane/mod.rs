@@ -206,7 +206,7 @@ impl DataPlane {
         };
 
         let now = Instant::now();
-        let silent_gateways = self.gateways.list_silent();
+        let gateways = self.gateways.list_findings();
         let mut has_news = now >= due;
         for event in first.into_iter().chain(events.try_iter()) {
             has_news |= self.handle_event(event, now)?;
@@ -215,7 +215,7 @@ impl DataPlane {
         self.dequeue_orders(now);
         self.send_probes(now);
 
-        if now >= self.schedule.due || silent_gateways != self.gateways.list_silent() {
+        if now >= self.schedule.due || gateways != self.gateways.list_findings() {
             self.run_pass(now);
             has_news = true;
         }
@@ -314,7 +314,7 @@ impl DataPlane {
             return false;
         };
         if claim.handle_conflict(mac, now) {
-            warn!(%address, mac = claim.find_duplicate(now), "another host claims an egress IP of this Node");
+            warn!(%address, mac = claim.find_duplicate(now), "another host claims an IP of this Node");
             // The pass adds the warning to the Node's health.
             self.schedule.advance_to(now);
         }

@@ -88,7 +88,7 @@ impl DataPlane {
         self.failpoints.stop_if_set("released");
         self.reporter
             .send_status(&self.claims, &self.network, hand_overs);
-        info!(addresses = ?released, connections, took_ms = began.elapsed().as_millis(), "released egress IPs");
+        info!(addresses = ?released, connections, took_ms = began.elapsed().as_millis(), "released IPs");
     }
 
     /// Without a lease the Node keeps neither addresses nor SNAT, so that it stays silent even if
@@ -406,7 +406,13 @@ impl DataPlane {
             // sweep.
             self.reporter
                 .send_status(&self.claims, plan.network, Vec::new());
-            info!(addresses = ?hosted, "hosting egress IPs");
+            let (egress, floating) = plan.orders.split_by_kind(hosted.iter().copied());
+            if !egress.is_empty() {
+                info!(addresses = ?egress, "hosting egress IPs");
+            }
+            if !floating.is_empty() {
+                info!(addresses = ?floating, "hosting floating IPs");
+            }
         }
         if let Some(forwarder) = &self.forwarder {
             forwarder.measure(&self.netfilter, plan);

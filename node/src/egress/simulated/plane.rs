@@ -202,8 +202,6 @@ impl Plane {
         let floating = self.orders.list_local_floating_ips();
         let mapped = floating.filter(|address| self.orders.floating[address].pod_ip.is_some());
         self.next.guarded_ips = Some(mapped.collect());
-        let floating = self.orders.list_local_floating_ips();
-        self.next.mappings = Some(self.orders.digest_mappings(floating));
         self.next.report.health = Some(v1::NodeHealth::default());
         if has_new_routes {
             observed.state.readings().routes = self.selected_routes();
@@ -357,6 +355,14 @@ impl Plane {
         }
         if self.orders.has_routes {
             self.program_snat();
+
+            // The real data plane maps an IP only once its probes have found no other host.
+            let cleared = self
+                .claims
+                .iter()
+                .filter(|(_, claim)| claim.probed_until.is_none());
+            let mapped = cleared.map(|(address, _)| *address);
+            self.next.mappings = Some(self.orders.digest_mappings(mapped));
         }
 
         let carried = self

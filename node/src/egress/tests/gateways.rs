@@ -26,3 +26,26 @@ fn a_reply_proves_a_gateway_only_for_its_own_link() {
         assert_eq!(verdicts, [None, Some(String::new())], "{subnet}");
     }
 }
+
+#[test]
+fn an_answer_from_before_a_mapping_does_not_count_for_it() {
+    let gateway = cidr("10.88.0.9/16");
+    let mut node = Node::routed();
+    node.desired.named_pools.push(Pool {
+        name: "p".to_owned(),
+        addresses: vec![ip("10.88.200.1")],
+        gateway: Some(gateway),
+        vlan: None,
+    });
+    let mut gateways = Gateways::default();
+    gateways.choose_targets("here", &node.plan());
+    assert_eq!(gateways.list_findings().pools_in_probing, ["p"]);
+
+    let is_probing = [&[1][..], &[1], &[], &[2]].map(|digests| {
+        gateways.handle_claim(gateway.addr(), UPLINK, true);
+        gateways.follow_mappings(digests);
+        !gateways.list_findings().pools_in_probing.is_empty()
+    });
+    assert_eq!(is_probing, [true, false, false, true]);
+    assert_eq!(gateways.list_findings().faults["p"], "");
+}

@@ -116,7 +116,7 @@ fn keep_a_static_address_while_idling_begins(lab: &mut Lab) {
         lab.agent(2)
             .log()
             .iter()
-            .filter(|it| it.contains("released egress IPs"))
+            .filter(|it| it.contains("released IPs"))
             .count()
     };
     let before = releases(lab);

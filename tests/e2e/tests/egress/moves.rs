@@ -102,7 +102,7 @@ pub fn the_logs_follow_a_move_and_are_silent_at_rest(lab: &mut Lab) {
     ];
     let expected = [
         &of_leader[..],
-        &["released egress IPs"],
+        &["released IPs"],
         &["imported connections", "hosting egress IPs"],
     ];
     for (index, words) in expected.into_iter().enumerate() {

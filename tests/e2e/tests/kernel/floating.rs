@@ -36,7 +36,7 @@ pub fn both_directions_use_the_vlan_of_its_pool(guest: &mut Guest) {
          echo $!"
     ));
     declare_pool_and_pod(guest);
-    guest.start_agent(6, "hosting egress IPs");
+    guest.start_agent(6, "hosting floating IPs");
 
     expect_source_of_guest_pod(guest, Some(ip(ADDRESS)));
     let client = Outside.addresses()[V4].to_string();
