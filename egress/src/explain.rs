@@ -288,7 +288,7 @@ impl Explainer<'_> {
             Some(Realised::On(host))
                 if self.find_rule_state(&host, address) == RuleState::Pending =>
             {
-                format!("The Egress Node {host} has not confirmed its rule for this Pod yet.")
+                format!("Node {host} has not confirmed its rule for this Pod yet.")
             }
             Some(Realised::On(_)) if rule == RuleState::Unknown => {
                 format!(

@@ -158,9 +158,8 @@ impl RequiredFeatures {
                 .iter_mut()
                 .filter(|it| nodes.contains(&Name::from(it.node.as_str())))
             {
-                let warning = format!(
-                    "cannot host egress IPs of pool {pool}: its agent is too old for {feature}"
-                );
+                let warning =
+                    format!("cannot host IPs of pool {pool}: its agent is too old for {feature}");
                 session.warnings.push(warning);
             }
         }

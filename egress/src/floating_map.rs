@@ -21,6 +21,24 @@ pub struct Target {
     pub revision: Revision,
 }
 
+/// What an agent reports of the floating IPs on its Node: see `FloatingMappings`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Mappings {
+    pub digests: BTreeSet<u64>,
+    pub pools_in_probing: Vec<String>,
+    pub ips_without_interface: Vec<String>,
+}
+
+impl From<v1::FloatingMappings> for Mappings {
+    fn from(message: v1::FloatingMappings) -> Mappings {
+        Mappings {
+            digests: message.digests.into_iter().collect(),
+            pools_in_probing: message.pools_in_probing,
+            ips_without_interface: message.ips_without_interface,
+        }
+    }
+}
+
 struct Change {
     digest_before: u64,
     address: IpAddr,
@@ -74,6 +92,12 @@ impl FloatingMap {
 
     pub fn get(&self, address: IpAddr) -> Option<&Target> {
         self.targets.get(&address)
+    }
+
+    pub fn list_targets(&self) -> impl Iterator<Item = (IpAddr, &Target)> {
+        self.targets
+            .iter()
+            .map(|(address, target)| (*address, target))
     }
 
     /// The update for an agent whose map has this digest: the changes, or the whole map if that is

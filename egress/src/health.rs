@@ -178,7 +178,7 @@ impl Health {
     }
 
     /// Whether any Node has a way out for a pool. Some sites have none, and only talk to their LAN.
-    fn has_way_out(&self, pool: &str) -> bool {
+    pub fn has_way_out(&self, pool: &str) -> bool {
         self.reports
             .values()
             .any(|it| it.find_gateway_state(pool, true).is_some())
@@ -413,7 +413,7 @@ impl Health {
             .collect();
         let unserved = faults
             .iter()
-            .map(|(pool, why)| format!("cannot host egress IPs of pool {pool}: {why}"));
+            .map(|(pool, why)| format!("cannot host IPs of pool {pool}: {why}"));
         let routed = health.routed_pools.iter().filter_map(|pool| {
             let lan = self
                 .conflicting_lan(node, pool)
@@ -424,7 +424,7 @@ impl Health {
                 "should not"
             };
             Some(format!(
-                "{verb} host egress IPs of pool {pool}: {}",
+                "{verb} host IPs of pool {pool}: {}",
                 describe_lan_conflict(lan)
             ))
         });
@@ -526,7 +526,7 @@ fn a_node_is_warned_of_its_own_faults_and_of_the_pools_that_select_it() {
 
     assert_eq!(
         health.warnings("node", |pool| pool == "six", now),
-        ["cannot host egress IPs of pool six: no IPv6"]
+        ["cannot host IPs of pool six: no IPv6"]
     );
     assert_eq!(health.warnings("node", |_| false, now), ["no IPv6"]);
 }

@@ -13,6 +13,7 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::session::{Session, SessionState};
 
 pub use self::stops::StopPlan;
+use crate::floating_map::Mappings;
 use crate::long_lease::LongLease;
 use crate::options::{GatewayOptions, to_millis, with_margin};
 
@@ -118,8 +119,8 @@ pub struct Agent {
     /// Whether the agent would send the frames of a VLAN's IP untagged.
     pub ignores_vlans: bool,
     pub ignores_floating_ips: bool,
-    /// The digests of the floating IPs that its kernel maps. `None` if the agent has not said.
-    pub mappings: Option<BTreeSet<u64>>,
+    /// `None` if the agent has not said.
+    pub mappings: Option<Mappings>,
     /// The IPs that move away from it, as in `Assignments.awaited_hand_overs`.
     departures: BTreeMap<String, u64>,
     /// Set if its last report was of a stop. It outlasts the stream.

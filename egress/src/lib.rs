@@ -11,6 +11,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `options`, `placements` | configuration, and the view of the ledger |
+//! | `floating_map` | the Pod of each floating IP, and what each agent lacks of that |
 //! | `long_lease` | the floating IPs that a Node may host beyond its session |
 //! | `lease` | the lease of one Node, and the IPs that it may host |
 //! | `witnesses` | the agents that renew leases while there is no leader |
@@ -18,8 +19,8 @@
 //! | `metrics`, `moves` | the metrics; planned moves, and the hand-over of connections |
 //! | `sessions` | failure detection and assignment |
 //! | `features` | the pools that agents of an earlier release cannot serve |
-//! | `floating_map` | the Pod of each floating IP, and what each agent lacks of that |
 //! | `health`, `damping`, `failed_ips`, `exclusions` | Node faults that agents report, and the resulting pool exclusions |
+//! | `readiness` | the proof that a floating IP works, on which its Pod's readiness gate opens |
 //! | `topology` | topology distribution to Nodes |
 //! | `ports`, `balancer` | the source ports and the egress IP of each Pod |
 //! | `routed_pod`, `routes` | the route of each Pod, and its distribution to Nodes |
@@ -60,6 +61,7 @@ mod options;
 #[doc(hidden)]
 mod placements;
 mod ports;
+mod readiness;
 mod recorder;
 #[doc(hidden)]
 mod renewer;

@@ -46,6 +46,8 @@ pub struct Host {
     pub labels: BTreeMap<Name, Name>,
     pub capacity: usize,
     pub is_ready: bool,
+    /// See [`Ledger::is_node_down`].
+    pub is_down: bool,
     pub is_drained: bool,
     pub is_cordoned: bool,
     /// Whether an operator has marked the Node as fenced or out of service.
@@ -139,6 +141,7 @@ impl Placements {
             labels: row.labels.clone(),
             capacity: row.capacity.unwrap_or(tables.settings().default_capacity) as usize,
             is_ready: row.ready,
+            is_down: ledger.is_node_down(name),
             is_drained: row.drained,
             is_cordoned: cluster
                 .and_then(|cluster| cluster.nodes.get(name))

@@ -319,6 +319,11 @@ impl Sessions {
         self.has_recovered
     }
 
+    /// Whether a Node has no session, or its lease has expired and only the witnesses are awaited.
+    pub fn is_lost(&self, node: &Name) -> bool {
+        self.overdue.contains(node) || !self.agents.get(node).is_some_and(Agent::is_leased)
+    }
+
     /// Whether this leader knows what each Node may hold, or has waited long enough for that.
     pub fn are_holders_known(&self) -> bool {
         self.agents

@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::{timestamp, v1};
+use holdfast_bridge::gateway::{FloatingReports, ReportedCause};
 use holdfast_k8s_status::{Realisation, Realised, TrafficFault};
 use holdfast_statemachine::session::SessionState;
 use holdfast_statemachine::{Millis, Name};
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::sessions::{AddressState, Sessions};
 use crate::health::Health;
@@ -30,6 +31,8 @@ pub struct AddressStates {
     /// The IPs that a Node was configuring before the first update, for example after its lease had
     /// lapsed.
     interrupted: BTreeSet<IpAddr>,
+    floating_reports: FloatingReports,
+    has_new_reports: bool,
 }
 
 #[derive(Clone, PartialEq)]
@@ -58,13 +61,18 @@ impl AddressStatus {
             .map(|(kind, message)| (kind, message.clone()))
             .collect();
 
+        let kind = if item.is_floating() {
+            "a floating IP"
+        } else {
+            "an egress IP"
+        };
         match (self.faults.first(), faults.first()) {
             (None, Some((_, why))) => {
-                warn!(egress = %item.egress, address = %item.address, why, "connections of an egress IP fail");
+                warn!(egress = %item.egress, address = %item.address, why, "connections of {kind} fail");
                 self.faults_since = now;
             }
             (Some(_), None) => {
-                info!(egress = %item.egress, address = %item.address, "connections of an egress IP no longer fail");
+                info!(egress = %item.egress, address = %item.address, "connections of {kind} no longer fail");
             }
             _ => {}
         }
@@ -91,6 +99,16 @@ impl AddressStates {
             all.filter(|(_, state)| matches!(state, AddressState::Configuring(_)))
                 .map(|(item, _)| item.address),
         );
+    }
+
+    /// Call it before each update.
+    pub fn set_floating_reports(&mut self, reports: FloatingReports) {
+        self.has_new_reports |= reports != self.floating_reports;
+        self.floating_reports = reports;
+    }
+
+    pub fn floating_reports(&self) -> &FloatingReports {
+        &self.floating_reports
     }
 
     /// Returns the status to publish, if it has changed.
@@ -140,7 +158,7 @@ impl AddressStates {
             };
             all.insert(key, entry);
         }
-        if self.all.as_ref() == Some(&all) {
+        if !std::mem::take(&mut self.has_new_reports) && self.all.as_ref() == Some(&all) {
             return None;
         }
 
@@ -176,7 +194,7 @@ impl AddressStates {
         // A new leader knows only the time of the placement.
         let is_inherited = self.all.is_none() && !self.interrupted.contains(&item.address);
         if !(is_inherited && matches!(state, AddressState::Hosted(_))) {
-            log_transition(item, before, &state, turn.now);
+            log_transition(item, before, &state, self.lacks_sandbox(item), turn.now);
         }
         if let Some(before) = before
             && let Some(step) = name_step(&before.state, &state)
@@ -208,6 +226,14 @@ impl AddressStates {
             withdrawals: Vec::new(),
             state,
         }
+    }
+
+    /// Every Pod with a floating IP passes through this, when it starts and when it ends.
+    fn lacks_sandbox(&self, item: &Item) -> bool {
+        let report = self.floating_reports.get(&item.address);
+        report.is_some_and(|report| {
+            report.pod_ip.is_none() || report.cause == Some(ReportedCause::NoPodInterface)
+        })
     }
 
     pub fn is_initialized(&self) -> bool {
@@ -333,7 +359,18 @@ fn name_step(before: &AddressState, now: &AddressState) -> Option<&'static str> 
 
 /// `after_ms` is the time in the previous state, and `down_ms` the time since the leader last knew
 /// a host.
-fn log_transition(item: &Item, before: Option<&AddressStatus>, state: &AddressState, now: Instant) {
+fn log_transition(
+    item: &Item,
+    before: Option<&AddressStatus>,
+    state: &AddressState,
+    lacks_sandbox: bool,
+    now: Instant,
+) {
+    let kind = if item.is_floating() {
+        "floating IP"
+    } else {
+        "egress IP"
+    };
     let egress = item.egress.as_str();
     let address = item.address;
     let from = before
@@ -345,21 +382,24 @@ fn log_transition(item: &Item, before: Option<&AddressStatus>, state: &AddressSt
         .map(|since| to_millis(now - since));
 
     match state {
-        AddressState::Unplaced => info!(egress, %address, from, "the egress IP has no Node"),
+        AddressState::Unplaced => info!(egress, %address, from, "the {kind} has no Node"),
         AddressState::Waiting(to, why) => {
-            info!(egress, %address, from, %to, why, after_ms, "the egress IP waits");
+            info!(egress, %address, from, %to, why, after_ms, "the {kind} waits");
         }
         AddressState::Configuring(to) => {
-            info!(egress, %address, from, %to, after_ms, "assigned the egress IP");
+            info!(egress, %address, from, %to, after_ms, "assigned the {kind}");
         }
         AddressState::Hosted(to) => {
-            info!(egress, %address, from, %to, after_ms, down_ms, "the egress IP is hosted");
+            info!(egress, %address, from, %to, after_ms, down_ms, "the {kind} is hosted");
         }
         AddressState::Blocked(why) => {
-            warn!(egress, %address, from, why, "the egress IP cannot be hosted");
+            warn!(egress, %address, from, why, "the {kind} cannot be hosted");
+        }
+        AddressState::Impaired(node, why) if lacks_sandbox => {
+            debug!(egress, %address, %node, why, "the {kind} waits for its Pod");
         }
         AddressState::Impaired(node, why) => {
-            warn!(egress, %address, %node, why, "the egress IP may pass no traffic");
+            warn!(egress, %address, %node, why, "the {kind} may pass no traffic");
         }
     }
 }

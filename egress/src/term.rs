@@ -326,8 +326,14 @@ impl Term {
 
             // Otherwise each new leader would show a bypassed IP as working, and open its Pod's
             // readiness gate for good.
-            if let Some(states) = unpublished.take_if(|_| is_cni_known && turn.is_leader) {
-                gateway.view.publish(self.number, states);
+            if is_cni_known
+                && turn.is_leader
+                && let Some(states) = unpublished.take()
+            {
+                let floating = coordinator.list_floating_reports();
+                gateway
+                    .view
+                    .publish_with_floating(self.number, states, floating);
             }
             self.caught_up
                 .send_replace(now.checked_sub(turn.lag).unwrap_or(now));

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use crate::events::feedback::Feedback;
 pub use crate::events::floating::{FloatingIpState, FloatingState};
+pub use crate::events::floating_cause::FloatingCause;
 pub use crate::events::node_problems::NodeProblems;
 use holdfast_k8s_client::{Live, with_timeout};
 use holdfast_k8s_objects::key::Key;

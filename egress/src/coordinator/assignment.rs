@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::Instant;
 
-use holdfast_api::gateway::{SHARED_BLOCK, SMALL_HAND_OVER_MAX, digest_mapping};
+use holdfast_api::gateway::{SHARED_BLOCK, SMALL_HAND_OVER_MAX};
 use holdfast_api::v1;
+use holdfast_bridge::gateway::FloatingReports;
 use holdfast_k8s_objects::cilium::EGRESS_PREFIX;
 use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
@@ -18,6 +19,7 @@ use crate::features::{Feature, RequiredFeatures};
 use crate::messages::Turn;
 use crate::placements::Item;
 use crate::ports::SharedPorts;
+use crate::readiness::Evidence;
 use crate::routes::{Exit, Sources};
 use crate::sessions::AddressState;
 
@@ -101,7 +103,9 @@ impl Coordinator {
                 route.realised,
             );
             for (source, node, block, is_hosted) in others.chain([default]) {
-                if let Some(address) = source.parse().ok().filter(|_| block / 2 == SHARED_BLOCK) {
+                if block / 2 == SHARED_BLOCK
+                    && let Ok(address) = source.parse()
+                {
                     // After a reinstall, the leader waits for no agent before it guesses.
                     if self
                         .shared_ports
@@ -151,7 +155,11 @@ impl Coordinator {
             }
 
             let may_hold = agent.may_hold.iter().any(|held| held.contains(&address));
-            let known = self.shared_ports.get_mut(&address).filter(|_| may_hold);
+            let known = if may_hold {
+                self.shared_ports.get_mut(&address)
+            } else {
+                None
+            };
 
             // An agent of 0.3.0 or earlier names no block, and uses the one in its routes. At its
             // first report, those are an earlier leader's.
@@ -207,11 +215,16 @@ impl Coordinator {
             };
             if let Some(why) = self.find_fault(item, node, &faulty, turn.now) {
                 *state = AddressState::Impaired(node.clone(), why);
-            } else if self.is_mapped(item.address, node) == Some(false) {
-                // A readiness gate stays open, so the mere lack of a fault must not open it.
-                *state = AddressState::Configuring(node.clone());
             }
         }
+
+        let reports = self.readiness.review_states(
+            &self.placements,
+            &self.floating,
+            Evidence::new(&self.sessions, &self.health),
+            &mut states,
+        );
+        self.states.set_floating_reports(reports);
 
         self.needed_features().annotate_states(
             &self.placements,
@@ -307,11 +320,9 @@ impl Coordinator {
         )
     }
 
-    /// Whether a Node maps a floating IP to its present Pod. An agent of 0.5.0 does not say.
-    fn is_mapped(&self, address: IpAddr, node: &Name) -> Option<bool> {
-        let target = self.floating.get(address)?;
-        let mappings = self.sessions.agents.get(node)?.mappings.as_ref()?;
-        Some(mappings.contains(&digest_mapping(address, target.pod_ip?, &target.uid)))
+    /// The Pod of each floating IP in the last [`Output::Status`](crate::messages::Output::Status).
+    pub fn list_floating_reports(&self) -> FloatingReports {
+        self.states.floating_reports().clone()
     }
 
     fn find_mapping_fault(&self, address: IpAddr, node: &Name) -> Option<String> {
@@ -319,13 +330,18 @@ impl Coordinator {
             return Some("the Pod has no IP of that family".to_owned());
         }
         let faults = &self.health.latest_report(node)?.floating_faults;
-        (!faults.is_empty()).then(|| faults.get(&address.to_string()).cloned())?
+        if faults.is_empty() {
+            return None;
+        }
+        faults.get(&address.to_string()).cloned()
     }
 
     /// The traffic of Cilium's own policies needs no netfilter.
     fn find_bypass(&self, item: &Item) -> Option<String> {
-        let is_of_policy = item.egress.starts_with(EGRESS_PREFIX);
-        self.cni_bypass.clone().filter(|_| !is_of_policy)
+        if item.egress.starts_with(EGRESS_PREFIX) {
+            return None;
+        }
+        self.cni_bypass.clone()
     }
 
     /// Finds the reason why a hosted egress IP passes no traffic.

@@ -47,6 +47,7 @@ use crate::metrics::Metrics;
 use crate::options::GatewayOptions;
 use crate::placements::{Placements, build_floating_targets, list_peer_ranges};
 use crate::ports::SharedPorts;
+use crate::readiness::Readiness;
 use crate::routes::Routes;
 use crate::sessions::Sessions;
 use crate::status::AddressStates;
@@ -108,6 +109,7 @@ pub struct Coordinator {
     bgp: Bgp,
     topology: Topology,
     floating: FloatingMap,
+    readiness: Readiness,
     /// The Pods of the floating IPs, from the read of the ledger until the turn applies them.
     read_targets: BTreeMap<IpAddr, Target>,
     peer_ranges: Vec<IpNet>,
@@ -197,6 +199,7 @@ impl Coordinator {
             health: Health::default(),
             failed_ips: FailedIps::default(),
             topology: Topology::default(),
+            readiness: Readiness::new(&floating),
             floating,
             read_targets: BTreeMap::new(),
             peer_ranges: list_peer_ranges(ledger),

@@ -11,6 +11,7 @@ use ipnet::IpNet;
 
 use super::Coordinator;
 use super::stream_state::Stream;
+use crate::floating_map::Mappings;
 use crate::lease::{IDLE_HEARTBEAT_INTERVAL, Identity};
 use crate::messages::{Hello, Output, Proposal, Rows, StreamOutput};
 use crate::options::to_millis;
@@ -277,7 +278,7 @@ impl Coordinator {
             .map_or(&[][..], |mappings| &mappings.warnings);
         self.traffic.set_floating_warnings(node, warnings);
 
-        let mappings = mappings.map(|mappings| mappings.digests.into_iter().collect());
+        let mappings = mappings.map(Mappings::from);
         if let Some(agent) = self.sessions.agents.get_mut(node)
             && agent.mappings != mappings
         {

@@ -88,7 +88,7 @@ impl Coordinator {
             .filter(|item| !matches!(item.place, Place::Static(_)));
         let warnings = pooled.filter_map(|item| detected.get_key_value(&item.address)).map(|(ip, node)| {
             let warning = format!(
-                "Calico takes egress IP {ip} for this Node's address, which can cut off its Pods: set Calico's IP \
+                "Calico takes {ip} for this Node's address, which can cut off its Pods: set Calico's IP \
                  autodetection method to kubernetes-internal-ip"
             );
             ((*node).clone(), warning)

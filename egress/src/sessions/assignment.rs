@@ -87,8 +87,8 @@ fn check_floating_host<'a>(
             Err(AddressState::Waiting(node.clone(), why.to_owned()))
         }
         _ => {
-            let why = "no agent is connected there, so the Pod's outbound traffic may leak with \
-                       the Node's IP";
+            let why = "no agent is connected there: if the Node is up, the Pod's outbound traffic \
+                       may leak with the Node's IP";
             Err(AddressState::Waiting(node.clone(), why.to_owned()))
         }
     }
@@ -289,7 +289,7 @@ impl Sessions {
                 .iter()
                 .any(|held| held.contains(&item.address))
         {
-            // It has been restarting since before this term.
+            // It has been restarting since before this term. `readiness` takes this for no proof.
             debug!(%node, "leaving the IP on a Node whose agent restarts");
             let realised = v1::CarriedAddress {
                 realised: true,
@@ -370,7 +370,12 @@ impl Sessions {
 
         // Two Nodes must never answer for one IP, and a Node that has not reported may have any.
         let is_returning = agent.had_placement(item.address, item.assignment.epoch);
-        if let Some(other) = other_holder.or(inputs.unreported.filter(|_| !is_returning)) {
+        let unreported = if is_returning {
+            None
+        } else {
+            inputs.unreported
+        };
+        if let Some(other) = other_holder.or(unreported) {
             return Some(
                 self.explain_silence(other)
                     .unwrap_or_else(|| format!("Node {other} may still host it")),
@@ -435,10 +440,10 @@ impl Sessions {
         inputs: &'a Inputs,
         decisions: &mut Decisions,
     ) -> Option<&'a Name> {
-        let pool = item
-            .pool
-            .as_ref()
-            .filter(|_| self.is_recovering && !matches!(item.place, Place::Refused(_)))?;
+        if !self.is_recovering || matches!(item.place, Place::Refused(_)) {
+            return None;
+        }
+        let pool = item.pool.as_ref()?;
         let holders = inputs.holders_of(item.address);
 
         // Once this leader has assigned the IP, claims from before the outage no longer count.
@@ -454,9 +459,12 @@ impl Sessions {
         for node in holders {
             let agent = &self.agents[node];
             let may_keep = agent.may_host_ips() && inputs.placements.pool_selects_node(pool, node);
-            let Some(&inherited) = agent.inherited.get(&item.address).filter(|_| may_keep) else {
+            let Some(&inherited) = agent.inherited.get(&item.address) else {
                 continue;
             };
+            if !may_keep {
+                continue;
+            }
 
             let is_placed_here = matches!(&item.place, Place::On(placed) if placed == node);
             let epoch = if is_placed_here {

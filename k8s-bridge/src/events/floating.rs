@@ -3,27 +3,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use holdfast_k8s_objects::Pod;
 use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_translate::floating::list_requested_pools;
 use holdfast_k8s_translate::split_pod_name;
 use holdfast_statemachine::Name;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-pub const UNSUPPORTED: &str = "holdfast.dev/floating-ip-pools changes no traffic yet: it needs mode \
-    standalone and cluster version 5. After an upgrade, `holdfast settings set --rules-hold 6` ends \
-    the rollback window; set the hold back to 0 afterwards";
+use super::floating_cause::{FloatingCause, format_cause};
 
 /// The leader's verdict on a Pod that has floating IPs or asks for them.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct FloatingState {
-    pub(crate) uid: Name,
+    /// The Pod's UID.
+    pub uid: Name,
     /// The Pod's Node.
     pub node: Option<Name>,
     /// The pools that the Pod names.
     pub pools: Vec<Name>,
     /// Why the Pod lacks an IP that it asks for.
     pub grant: Result<(), String>,
+    /// The same as a type.
+    pub grant_cause: Option<FloatingCause>,
     /// The IPs that it has.
     pub ips: BTreeMap<IpAddr, FloatingIpState>,
 }
@@ -34,6 +37,8 @@ pub struct FloatingState {
 pub struct FloatingIpState {
     /// Why it does not work.
     pub hosting: Result<(), String>,
+    /// The same as a type.
+    pub cause: Option<FloatingCause>,
     /// Since when it has not worked, although its Pod should run and could use it.
     pub failing_since: Option<Instant>,
     /// Faults that block some clients, such as a firewall. They may be intended, so they close no
@@ -41,11 +46,55 @@ pub struct FloatingIpState {
     pub warnings: BTreeSet<String>,
 }
 
+impl FloatingIpState {
+    /// `is_needed` means that its Pod should run, and could use it.
+    pub(crate) fn new(
+        cause: Option<FloatingCause>,
+        is_needed: bool,
+        warnings: BTreeSet<String>,
+    ) -> FloatingIpState {
+        let is_failing = cause
+            .as_ref()
+            .is_some_and(|cause| !cause.is_lack_of_evidence());
+        FloatingIpState {
+            hosting: format_cause(cause.as_ref()),
+            cause,
+            failing_since: (is_failing && is_needed).then(Instant::now),
+            warnings,
+        }
+    }
+}
+
 impl FloatingState {
-    /// The first reason why the Pod's floating IPs do not work.
-    pub(crate) fn check(&self) -> Result<(), String> {
-        self.grant.clone()?;
-        self.ips.values().try_for_each(|ip| ip.hosting.clone())
+    pub(crate) fn new(
+        uid: Name,
+        pod: &Pod,
+        grant_cause: Option<FloatingCause>,
+        ips: BTreeMap<IpAddr, FloatingIpState>,
+    ) -> FloatingState {
+        FloatingState {
+            uid,
+            node: pod.spec.node_name.clone(),
+            pools: list_requested_pools(pod),
+            grant: format_cause(grant_cause.as_ref()),
+            grant_cause,
+            ips,
+        }
+    }
+
+    /// The first reason why the Pod's floating IPs do not work. A fault precedes a lack of evidence.
+    pub(crate) fn find_cause(&self) -> Option<&FloatingCause> {
+        let of_ips = self.ips.values().filter_map(|ip| ip.cause.as_ref());
+        let all = self.grant_cause.iter().chain(of_ips);
+        all.min_by_key(|cause| cause.is_lack_of_evidence())
+    }
+
+    /// The state for the condition `Hosted`, which a lack of evidence does not change.
+    pub(crate) fn check_hosted(&self, was_hosted: bool) -> Result<(), String> {
+        match self.find_cause() {
+            Some(cause) if cause.is_lack_of_evidence() && was_hosted => Ok(()),
+            cause => format_cause(cause),
+        }
     }
 
     pub(crate) fn list_warnings(&self) -> BTreeSet<&String> {

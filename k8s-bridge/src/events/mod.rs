@@ -17,6 +17,7 @@ pub(crate) mod duplicates;
 mod event;
 pub(crate) mod feedback;
 pub mod floating;
+pub mod floating_cause;
 mod from_changes;
 pub(crate) mod node_problems;
 mod recorder;

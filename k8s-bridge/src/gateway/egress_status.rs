@@ -11,7 +11,7 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::owner_kind::parse_floating_owner;
 use parking_lot::Mutex;
 
-use super::view::GatewayView;
+use super::view::{GatewayView, OwnerState};
 use crate::watch::{Objects, WorkQueues};
 
 /// A value for each Egress. `None` until this leader session has computed them.
@@ -22,7 +22,7 @@ type ByEgress<T> = Mutex<Option<BTreeMap<Name, T>>>;
 pub struct GatewayStatus {
     objects: Arc<Objects>,
     queues: Arc<WorkQueues>,
-    realised: ByEgress<Realisations>,
+    realised: ByEgress<OwnerState>,
     older: ByEgress<BTreeSet<Name>>,
     selected: ByEgress<u32>,
     overridden: ByEgress<bool>,
@@ -45,7 +45,12 @@ impl GatewayStatus {
 
     /// The data plane state of an Egress's IPs. `None` until the gateway has published.
     pub fn realised(&self, egress: &Name) -> Option<Realisations> {
-        find_for_egress(&self.realised, egress)
+        Some(self.find_state(egress)?.realised)
+    }
+
+    /// The same for any owner, with the Pod of each floating IP.
+    pub fn find_state(&self, owner: &Name) -> Option<OwnerState> {
+        find_for_egress(&self.realised, owner)
     }
 
     /// The older Egresses to which an Egress loses Pods. `None` until the Pods are listed.

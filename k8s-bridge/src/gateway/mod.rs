@@ -11,6 +11,7 @@
 //! | `pod_ranges` | lists the CNI's own Pod ranges |
 //! | `cni_bypass` | decides whether the CNI bypasses the gateway |
 //! | `speaker_config` | the configuration of one Node's BGP speaker |
+//! | `floating_report` | the Pod to which a floating IP's state applies |
 //! | `view` | the state shared by a replica's bridge and gateway |
 //! | `pod_queries` | the gateway's queries about Pods |
 //! | `egress_status` | the part of an Egress's status that comes from the gateway |
@@ -27,6 +28,7 @@ mod cluster;
 mod cni_bypass;
 mod count_rate_limit;
 mod egress_status;
+mod floating_report;
 mod pod_queries;
 mod pod_ranges;
 mod service_cidrs;
@@ -41,11 +43,12 @@ pub use bandwidth::{bandwidth, steering};
 pub(crate) use bgp::BgpController;
 pub use cluster::{Cluster, ClusterNode};
 pub(crate) use egress_status::GatewayStatus;
+pub use floating_report::{FloatingReport, FloatingReports, ReportedCause};
 pub use pod_queries::NotListed;
 pub use speaker_config::{BgpPeer, Password, SpeakerConfig};
 pub(crate) use tracker::Tracker;
-pub(crate) use view::Source;
 pub use view::{GatewayView, Notice, Update};
+pub(crate) use view::{OwnerState, Source};
 
 pub use holdfast_k8s_objects::steering::{Balance, Steering};
 pub use holdfast_k8s_selection::{

@@ -9,6 +9,7 @@ use std::time::Duration;
 use holdfast_k8s_selection::{PodAddress, PodSelection};
 use holdfast_k8s_status::{Realisation, Realisations};
 use holdfast_statemachine::Name;
+use holdfast_statemachine::owner_kind::parse_floating_owner;
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -16,6 +17,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::cluster::Cluster;
+use super::floating_report::FloatingReports;
 use super::pod_queries::{ExplainRequest, NotListed, PodQueries, PodReader};
 use super::speaker_config::SpeakerConfig;
 
@@ -50,9 +52,15 @@ pub(super) type BgpConflicts = BTreeMap<Name, BTreeSet<Name>>;
 const WARNINGS_MAX: usize = 64;
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The latest term in which the gateway has published, and the data plane state of each Egress in
-/// that term.
-pub(super) type Published = Option<(u64, BTreeMap<Name, Realisations>)>;
+/// The data plane state of the IPs of one Egress or Pod.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct OwnerState {
+    pub(crate) realised: Realisations,
+    pub(crate) floating: FloatingReports,
+}
+
+/// The latest term in which the gateway has published, and the state of each owner in that term.
+pub(super) type Published = Option<(u64, BTreeMap<Name, OwnerState>)>;
 
 /// The gateway's view of the Kubernetes API. A replica has one for all its terms.
 #[derive(Debug, Default)]
@@ -102,16 +110,29 @@ impl GatewayView {
     /// Publishes the data plane state of every egress IP. The bridge leaves the status of Egresses
     /// unchanged until the first call for its term, so that a leader change does not show there.
     pub fn publish(&self, term: u64, realised: BTreeMap<(Name, IpAddr), Realisation>) {
-        let mut by_egress = BTreeMap::<Name, Realisations>::new();
-        for ((egress, address), realisation) in realised {
-            by_egress
-                .entry(egress)
-                .or_default()
-                .insert(address, realisation);
+        self.publish_with_floating(term, realised, FloatingReports::new());
+    }
+
+    /// The same, with the Pod of each floating IP. Without one, a floating IP's state proves nothing.
+    pub fn publish_with_floating(
+        &self,
+        term: u64,
+        realised: BTreeMap<(Name, IpAddr), Realisation>,
+        mut floating: FloatingReports,
+    ) {
+        let mut by_owner = BTreeMap::<Name, OwnerState>::new();
+        for ((owner, address), realisation) in realised {
+            let is_floating = parse_floating_owner(&owner).is_some();
+            let state = by_owner.entry(owner).or_default();
+            state.realised.insert(address, realisation);
+            if is_floating {
+                state.floating.extend(floating.remove_entry(&address));
+            }
         }
+
         self.published.send_modify(|published| {
             if published.as_ref().is_none_or(|(latest, _)| *latest <= term) {
-                *published = Some((term, by_egress));
+                *published = Some((term, by_owner));
             }
         });
     }

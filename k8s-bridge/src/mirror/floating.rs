@@ -10,7 +10,6 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Object, Pod};
-use holdfast_k8s_status::{Realisations, Realised, TrafficFault};
 use holdfast_k8s_translate::{floating, pod_is_gone, split_pod_name};
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::owner_kind::name_floating_owner;
@@ -20,11 +19,13 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
+use super::floating_hosting::Hosting;
 use super::floating_patch::FloatingPod;
 use super::requests::{Failure, patch_workload};
 use crate::events::Event;
 use crate::events::feedback::Feedback;
-use crate::events::floating::{FloatingIpState, FloatingState, UNSUPPORTED};
+use crate::events::floating::FloatingState;
+use crate::events::floating_cause::FloatingCause;
 use crate::gateway::GatewayStatus;
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::{Objects, WorkQueues};
@@ -33,14 +34,6 @@ use crate::watch::{Objects, WorkQueues};
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Events expire after an hour.
 const REMINDER_INTERVAL: Duration = Duration::from_mins(30);
-
-const NO_GATEWAY: &str = "the Egress gateway is off, so the Pod's outbound traffic leaks, with the \
-    Node's IP as its source: set the chart's agent.egressGateway";
-const NO_NODE: &str = "the Pod is not scheduled";
-const NO_SANDBOX: &str = "the Pod has no IP yet";
-const TERMINATING: &str = "the Pod is being deleted, and has no floating IP";
-const NOT_REQUESTED: &str = "the Pod asks for no floating IP: it lacks the annotation \
-    holdfast.dev/floating-ip-pools, or has hostNetwork";
 
 pub struct FloatingWriter {
     pub ledger: TermLedger,
@@ -82,14 +75,14 @@ impl FloatingWriter {
             .ledger
             .read(|ledger| ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid));
 
-        let state = if floating::is_requested(pod) || !addresses.is_empty() {
+        let cause = if floating::is_requested(pod) || !addresses.is_empty() {
             let verdict = self.compute_pod_state(&key, live, pod, &addresses);
-            let state = verdict.check();
+            let cause = verdict.find_cause().cloned();
             self.report_state(&key, live, verdict, progress);
-            state
+            cause
         } else {
             self.forget_state(&key, progress);
-            Err(NOT_REQUESTED.to_owned())
+            Some(FloatingCause::NotRequested)
         };
 
         let facts = FloatingPod {
@@ -97,7 +90,7 @@ impl FloatingWriter {
             pod,
             addresses: &addresses,
             is_pinned: self.ledger.read(Ledger::pins_floating_ips),
-            state: &state,
+            cause: cause.as_ref(),
         };
         self.write_pod(key, facts).await;
     }
@@ -128,16 +121,13 @@ impl FloatingWriter {
                 .add_after(key.clone(), RECHECK_INTERVAL);
         }
 
-        let state = verdict.check();
+        let cause = verdict.find_cause().cloned();
         if self.record_state(key, Some(verdict)) {
             progress.events.remove(key);
         }
-
-        // Kubernetes explains these itself.
-        let Err(why) = state else { return };
-        if [NO_NODE, NO_SANDBOX, TERMINATING].contains(&why.as_str()) {
+        let Some(cause) = cause.filter(FloatingCause::needs_event) else {
             return;
-        }
+        };
 
         let now = Instant::now();
         let due = progress
@@ -150,7 +140,7 @@ impl FloatingWriter {
                 key.clone(),
                 live.uid.clone(),
                 EventReason::FloatingIPNotHosted,
-                why,
+                cause.to_string(),
             ));
         }
         self.queues
@@ -161,7 +151,7 @@ impl FloatingWriter {
     /// Returns whether it has changed.
     fn record_state(&self, pod: &Key, state: Option<FloatingState>) -> bool {
         let has_changed = self.feedback.floating.set(pod, state);
-        if let Some((set, _)) = split_pod_name(&pod.name).filter(|_| has_changed) {
+        if has_changed && let Some((set, _)) = split_pod_name(&pod.name) {
             self.queues.queue_write(&Key {
                 kind: Kind::StatefulSet,
                 namespace: pod.namespace.clone(),
@@ -179,33 +169,25 @@ impl FloatingWriter {
         addresses: &[IpAddr],
     ) -> FloatingState {
         let owner = name_floating_owner(&key.namespace, &key.name);
-        let realised = self
-            .gateway
-            .as_ref()
-            .map(|gateway| gateway.realised(&owner).unwrap_or_default());
+        let gateway = self.gateway.as_ref();
+        let published = gateway.map(|gateway| gateway.find_state(&owner).unwrap_or_default());
 
         // A tenant can keep its Pod terminating. On a dead Node, Kubernetes does that to every Pod.
-        let should_run = pod.metadata.deletion_timestamp.is_none() || self.is_node_down(pod);
+        let node = pod.spec.node_name.as_ref();
+        let should_run = pod.metadata.deletion_timestamp.is_none()
+            || node.is_some_and(|node| self.ledger.read(|ledger| ledger.is_node_down(node)));
 
-        let compute_state = |address| compute_ip_state(address, pod, should_run, realised.as_ref());
+        let hosting = Hosting {
+            live,
+            pod,
+            published: published.as_ref(),
+            should_run,
+        };
         let ips = addresses
             .iter()
-            .map(|address| (*address, compute_state(*address)));
-        FloatingState {
-            uid: live.uid.clone(),
-            node: pod.spec.node_name.clone(),
-            pools: floating::list_requested_pools(pod),
-            grant: self.check_grant(key, live, pod, addresses),
-            ips: ips.collect(),
-        }
-    }
-
-    fn is_node_down(&self, pod: &Pod) -> bool {
-        let is_down = |ledger: &Ledger| {
-            let node = ledger.tables().nodes().get(pod.spec.node_name.as_ref()?)?;
-            Some(!node.ready)
-        };
-        self.ledger.read(is_down).unwrap_or_default()
+            .map(|address| (*address, hosting.compute_state(*address)));
+        let grant = self.check_grant(key, live, pod, addresses);
+        FloatingState::new(live.uid.clone(), pod, grant.err(), ips.collect())
     }
 
     /// Checks that a Pod has a floating IP of each family that it asks for.
@@ -215,21 +197,23 @@ impl FloatingWriter {
         live: &Live,
         pod: &Pod,
         addresses: &[IpAddr],
-    ) -> Result<(), String> {
+    ) -> Result<(), FloatingCause> {
         if !self.ledger.read(Ledger::supports_floating_ips) {
-            return Err(UNSUPPORTED.to_owned());
+            return Err(FloatingCause::Unsupported);
         }
         if addresses.is_empty() && pod.metadata.deletion_timestamp.is_some() {
-            return Err(TERMINATING.to_owned());
+            return Err(FloatingCause::Terminating);
         }
 
-        let object = live.object.as_ref().map_err(FieldProblem::message)?;
+        let object = live.object.as_ref();
+        let object = object.map_err(|problem| FloatingCause::NotGranted(problem.message()))?;
         let request = match floating::translate_pod(pod, object, None, &*self.objects) {
             Ok(request) => request,
             Err(_) if !addresses.is_empty() => return Ok(()),
             Err(problems) => {
                 let why: Vec<String> = problems.iter().map(FieldProblem::message).collect();
-                return Err(format!("the Pod has no floating IP: {}", why.join("; ")));
+                let text = format!("the Pod has no floating IP: {}", why.join("; "));
+                return Err(FloatingCause::NotGranted(text));
             }
         };
 
@@ -255,7 +239,7 @@ impl FloatingWriter {
 
         let why = match self.explain_wait(key, &request) {
             Some(why) => why,
-            None if request.node.is_none() => return Err(NO_NODE.to_owned()),
+            None if request.node.is_none() => return Err(FloatingCause::NotScheduled),
             None => fallback.to_owned(),
         };
         let mut lost = floating::read_first_ips(pod);
@@ -263,9 +247,8 @@ impl FloatingWriter {
         let remedy = floating::format_ips(&lost)
             .map(|lost| format!("; it has had {lost}, and only a new Pod can get another IP"))
             .unwrap_or_default();
-        Err(format!(
-            "the Pod has no floating IP{lacking}: {why}{remedy}"
-        ))
+        let text = format!("the Pod has no floating IP{lacking}: {why}{remedy}");
+        Err(FloatingCause::NotGranted(text))
     }
 
     /// Why the Pod's request was rejected, or else why its reservation waits.
@@ -296,49 +279,6 @@ impl FloatingWriter {
     }
 }
 
-/// `realised` is what the gateway reports of the Pod's IPs, or `None` if it is off.
-fn compute_ip_state(
-    address: IpAddr,
-    pod: &Pod,
-    should_run: bool,
-    realised: Option<&Realisations>,
-) -> FloatingIpState {
-    let hosting = check_hosting(address, pod, realised);
-
-    let pod_ips = floating::locate_pod(pod).pod_ips;
-    let could_use_it = should_run && pod_ips.iter().any(|ip| ip.is_ipv4() == address.is_ipv4());
-
-    // A server that does not answer the Pod is no fault of its floating IP, so only filters count.
-    let reported = realised.and_then(|all| all.get(&address));
-    let faults = reported.into_iter().flat_map(|reported| &reported.faults);
-    let filters = faults.filter(|(kind, _)| *kind == TrafficFault::Filtered);
-
-    FloatingIpState {
-        failing_since: (hosting.is_err() && could_use_it).then(Instant::now),
-        warnings: filters.map(|(_, message)| message.clone()).collect(),
-        hosting,
-    }
-}
-
-fn check_hosting(
-    address: IpAddr,
-    pod: &Pod,
-    realised: Option<&Realisations>,
-) -> Result<(), String> {
-    let realised = realised.ok_or(NO_GATEWAY)?;
-    let own_node = pod.spec.node_name.as_ref().ok_or(NO_NODE)?;
-
-    let why = match realised.get(&address).map(|reported| &reported.state) {
-        Some(Realised::On(_) | Realised::Impaired(..)) if !pod.has_sandbox() => {
-            return Err(NO_SANDBOX.to_owned());
-        }
-        Some(Realised::On(node)) if node == own_node => return Ok(()),
-        Some(Realised::Pending(why) | Realised::Blocked(why) | Realised::Impaired(_, why)) => why,
-        _ => "no agent has confirmed it",
-    };
-    Err(format!("floating IP {address} does not work: {why}"))
-}
-
 /// A pool that a Pod names, and of whose family it has no floating IP.
 fn find_unserved_pool(
     ledger: &Ledger,
@@ -346,7 +286,7 @@ fn find_unserved_pool(
     held: &[IpAddr],
     is_gate_open: bool,
 ) -> Option<PoolId> {
-    let is_lacking = |family: Family| held.iter().all(|it| Family::of(*it) != family);
+    let is_lacking = |family: Family| held.iter().all(|ip| Family::of(*ip) != family);
 
     let mut missing = Vec::new();
     let mut unexplained = held.to_vec();
@@ -367,6 +307,6 @@ fn find_unserved_pool(
     // gave an IP before it was renamed, or the open gate shows that the Pod has had all families.
     let may_lack_family = !is_gate_open
         && missing.len() > unexplained.len()
-        && request.pod_ips.iter().any(|it| is_lacking(Family::of(*it)));
-    missing.pop().filter(|_| may_lack_family)
+        && request.pod_ips.iter().any(|ip| is_lacking(Family::of(*ip)));
+    if may_lack_family { missing.pop() } else { None }
 }

@@ -13,6 +13,8 @@ use jiff::Timestamp;
 use kube::api::Patch;
 use serde_json::{Map, Value, json};
 
+use crate::events::floating_cause::FloatingCause;
+
 /// The facts about one Pod.
 pub(super) struct FloatingPod<'a> {
     pub(super) live: &'a Live,
@@ -22,7 +24,7 @@ pub(super) struct FloatingPod<'a> {
     /// Whether the ledger will never change them.
     pub(super) is_pinned: bool,
     /// Why they do not work, if they do not.
-    pub(super) state: &'a Result<(), String>,
+    pub(super) cause: Option<&'a FloatingCause>,
 }
 
 impl FloatingPod<'_> {
@@ -70,27 +72,30 @@ impl FloatingPod<'_> {
 
     /// `None` if the Pod lacks the gate, or its condition stays.
     fn build_condition(&self, now: Timestamp) -> Option<Value> {
-        let progress = self.live.read_pod_progress().filter(|it| it.has_gate)?;
+        let progress = self
+            .live
+            .read_pod_progress()
+            .filter(|progress| progress.has_gate)?;
 
         // An outage of the agents or of the controller must not empty a Service. Nor must the
         // controller's return, after somebody has opened the gate by hand.
-        if progress.is_gate_open && (self.state.is_ok() || !self.has_lost_an_ip()) {
+        if progress.is_gate_open && (self.cause.is_none() || !self.has_lost_an_ip()) {
             return None;
         }
 
-        let (status, reason, message) = match self.state {
-            Ok(()) => {
+        let (status, reason, message) = match self.cause {
+            None => {
                 let message = "the Pod's Node has begun to host its floating IPs".to_owned();
                 ("True", ConditionReason::HOSTED, message)
             }
-            Err(why) => (
+            Some(cause) => (
                 "False",
                 ConditionReason::NOT_HOSTED,
-                cut_message(why.clone()),
+                cut_message(cause.to_string()),
             ),
         };
         let is_transition =
-            progress.gate_message.is_none() || progress.is_gate_open != self.state.is_ok();
+            progress.gate_message.is_none() || progress.is_gate_open != self.cause.is_none();
         if !is_transition && progress.gate_message.as_deref() == Some(&message) {
             return None;
         }

@@ -23,6 +23,7 @@ mod affected;
 mod cilium;
 mod feed;
 pub mod floating;
+mod floating_hosting;
 mod floating_patch;
 mod ipam_claim;
 mod object_state;

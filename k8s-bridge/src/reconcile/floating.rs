@@ -4,33 +4,24 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use holdfast_k8s_client::Live;
+use holdfast_k8s_objects::Object;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_k8s_objects::{Object, Pod, StatefulSet};
-use holdfast_k8s_translate::annotations::{FIXED, FLOATING_POOLS};
-use holdfast_k8s_translate::{ObjectLookup, floating, pod_is_gone};
+use holdfast_k8s_translate::annotations::FLOATING_POOLS;
+use holdfast_k8s_translate::{Accepted, ObjectLookup, floating, pod_is_gone, translate_among};
+use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Family, Ledger, Name, Waiting};
 use tracing::debug;
 
 use super::reconciler::Reconciler;
-use crate::events::floating::UNSUPPORTED;
+use crate::events::floating_cause::FloatingCause;
 
 /// How far the watch of StatefulSets is expected to lag behind that of Pods. If it lags more, the
 /// ordinal keeps the IP that its Pod got first, which may lie outside the block.
 const TEMPLATE_WAIT: Duration = Duration::from_secs(2);
 const TEMPLATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Whether a StatefulSet asks for the same floating IPs for an ordinal as this Pod.
-fn matches_template(pod: &Pod, set: &StatefulSet, ordinal: u32) -> bool {
-    let position = ordinal.checked_sub(set.spec.ordinals.start);
-    let is_desired = position.is_some_and(|position| position < set.spec.replicas.unwrap_or(1));
-
-    let template = &set.spec.template.metadata.annotations;
-    let is_same = |key: &&str| template.get(*key) == pod.metadata.annotations.get(*key);
-    is_desired && [FLOATING_POOLS, FIXED].iter().all(is_same)
-}
 
 /// Ordinals that swap fixed IPs wait for each other until they are scaled to zero (R6.27). Until
 /// then, a new Pod requests what its ordinal still has, or a rollout would leave no Pod any IP.
@@ -130,7 +121,7 @@ impl Reconciler {
         let known = floating::merge_by_family(&held, &floating::read_first_ips(pod));
         if !known.is_empty() {
             float.addresses = floating::merge_by_family(&known, &float.addresses);
-        } else if self.is_ahead_of_reservation(key, pod, &float) {
+        } else if self.is_ahead_of_reservation(key, &float) {
             debug!("waiting for the StatefulSet's floating reservation");
             return Vec::new();
         } else {
@@ -142,7 +133,10 @@ impl Reconciler {
         if float.pools.is_empty() {
             float.pools = self.list_pools_of(&held);
         }
-        Vec::from_iter((!float.pools.is_empty()).then_some(Action::Float(float)))
+        if float.pools.is_empty() {
+            return Vec::new();
+        }
+        vec![Action::Float(float)]
     }
 
     fn list_pools_of(&self, addresses: &[IpAddr]) -> Vec<Name> {
@@ -155,7 +149,7 @@ impl Reconciler {
     }
 
     /// Whether a Pod would get a single IP, although its StatefulSet may be about to get a block.
-    fn is_ahead_of_reservation(&self, key: &Key, pod: &Pod, float: &Float) -> bool {
+    fn is_ahead_of_reservation(&self, key: &Key, float: &Float) -> bool {
         let Some((id, ordinal)) = &float.pod.ordinal else {
             return false;
         };
@@ -173,9 +167,35 @@ impl Reconciler {
                 .add_after(key.clone(), TEMPLATE_POLL_INTERVAL);
             return true;
         }
-        match self.objects.object(&Key::stateful_set(id)) {
-            Some(Object::StatefulSet(set)) => matches_template(pod, &set, *ordinal),
-            _ => true,
+        self.will_be_reserved(float, id, *ordinal)
+    }
+
+    /// Whether the ledger's rule will make a Pod wait for its reservation, once the ledger has the
+    /// StatefulSet's present spec.
+    fn will_be_reserved(&self, float: &Float, id: &StatefulSetId, ordinal: u32) -> bool {
+        let object = self.objects.object(&Key::stateful_set(id));
+        let Some(object @ Object::StatefulSet(set)) = &object else {
+            return true;
+        };
+
+        let accepted = self
+            .ledger
+            .read(|ledger| Accepted::of(ledger.tables(), object));
+        let namespace = self.objects.cache.namespace(&id.namespace);
+        let translated = translate_among(accepted, object, namespace.as_ref(), &*self.objects);
+        let actions = translated.map(|translated| translated.further);
+
+        let spec = actions.iter().flatten().find_map(|action| match action {
+            Action::Reserve(reserve) if reserve.id == *id => Some(&reserve.spec),
+            _ => None,
+        });
+        match spec {
+            Some(spec) => float.matches_spec(spec, ordinal),
+            // A template that asks for floating IPs gets a spec once it is corrected.
+            None => {
+                let pools = set.spec.template.metadata.annotations.get(FLOATING_POOLS);
+                pools.is_some_and(|list| !list.trim().is_empty())
+            }
         }
     }
 
@@ -199,7 +219,7 @@ impl Reconciler {
                 key,
                 live,
                 EventReason::AnnotationIgnored,
-                UNSUPPORTED.to_owned(),
+                FloatingCause::Unsupported.to_string(),
             );
         }
         !is_unsupported

@@ -11,9 +11,9 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::ConditionReason;
 use holdfast_k8s_objects::{Kind, Pod};
 use holdfast_k8s_status::Refusal;
-use holdfast_statemachine::command::{Kubelet, OwnerRef, ReleaseGrant};
+use holdfast_statemachine::Action;
+use holdfast_statemachine::command::{OwnerRef, ReleaseGrant};
 use holdfast_statemachine::floating::Float;
-use holdfast_statemachine::{Action, Name};
 use jiff::Timestamp;
 use tracing::info;
 
@@ -35,12 +35,18 @@ impl Reconciler {
     ) -> Option<Vec<Action>> {
         let progress = live.read_pod_progress().unwrap_or_default();
         let deadline = pod.metadata.deletion_timestamp;
-        let is_node_ready = self.is_kubelet_ready(request.node.as_ref());
+        let node = request.node.as_ref();
+        let is_node_ready =
+            node.is_some_and(|node| !self.ledger.read(|ledger| ledger.is_node_down(node)));
 
         // The status of a Pod on an unready Node says nothing about the present.
         let is_waiting =
             held.is_empty() && progress.is_running && is_node_ready && deadline.is_none();
-        self.update_rival(key, Claim::from_request(request).filter(|_| is_waiting));
+        if is_waiting && let Some(claim) = Claim::from_request(request) {
+            self.record_rival(key, claim);
+        } else {
+            self.waiting_rivals.remove(key);
+        }
 
         if let Some(deadline) = deadline {
             // No kubelet will finish the deletion, and Kubernetes has replaced the Pod by now.
@@ -55,7 +61,10 @@ impl Reconciler {
         }
 
         // A container that has started may have announced the IP.
-        let claim = Claim::from_request(request).filter(|_| !progress.has_started)?;
+        if progress.has_started {
+            return None;
+        }
+        let claim = Claim::from_request(request)?;
         let rival = self.waiting_rivals.find_rival(&key.namespace, &claim)?;
 
         let message =
@@ -78,19 +87,8 @@ impl Reconciler {
         refusal.is_some_and(|refusal| refusal.reason == ConditionReason::NOT_HOSTED)
     }
 
-    fn is_kubelet_ready(&self, node: Option<&Name>) -> bool {
-        self.ledger.read(|ledger| {
-            let row = node.and_then(|node| ledger.tables().nodes().get(node));
-            row.is_some_and(|row| row.kubelet == Kubelet::Ready)
-        })
-    }
-
     /// Records what a running Pod waits for, and queues the Pods that may have to yield to it.
-    fn update_rival(&self, key: &Key, claim: Option<Claim>) {
-        let Some(claim) = claim else {
-            return self.waiting_rivals.remove(key);
-        };
-
+    fn record_rival(&self, key: &Key, claim: Claim) {
         // Most Pods get their IPs at the first attempt, and need no search.
         if self.feedback.refusal(key).is_none() || !self.waiting_rivals.insert(key, claim) {
             return;

@@ -6,9 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use holdfast_api::gateway::NO_POD_INTERFACE;
 use holdfast_api::v1;
-use holdfast_bridge::pods::FloatingState;
+use holdfast_bridge::pods::{FloatingCause, FloatingState};
 use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::floating::{FloatingIp, Obstacle};
@@ -29,7 +28,7 @@ pub type Verdicts = BTreeMap<Key, FloatingState>;
 /// The Namespace, the Pod and its IP, which order the list.
 type RowKey = (Name, Name, Option<IpAddr>);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 enum State {
     Hosted,
     NotHosted,
@@ -38,7 +37,22 @@ enum State {
     Assigned,
 }
 
+impl State {
+    /// The value of `FloatingIpStatus.state`.
+    fn name(self) -> &'static str {
+        match self {
+            State::Hosted => "Hosted",
+            State::NotHosted => "NotHosted",
+            State::Waiting => "Waiting",
+            State::Reserved => "Reserved",
+            State::Assigned => "Assigned",
+        }
+    }
+}
+
 struct Row {
+    /// Of the scheduled Pod that has the IP.
+    uid: Option<Name>,
     set: Option<Name>,
     node: Option<Name>,
     pools: Vec<Name>,
@@ -54,8 +68,11 @@ pub fn list_floating_ips(
     namespace: &str,
     of: &[Subject],
 ) -> Result<Page<v1::FloatingIpStatus>, Invalid> {
-    let after = (!page.after.is_empty()).then(|| serde_json::from_str::<RowKey>(&page.after));
-    let after = after.transpose().map_err(|_| page.invalid_token_error())?;
+    let after: Option<RowKey> = if page.after.is_empty() {
+        None
+    } else {
+        Some(serde_json::from_str(&page.after).map_err(|_| page.invalid_token_error())?)
+    };
 
     let mut rows = read_rows(ledger);
     for (pod, verdict) in verdicts {
@@ -83,7 +100,7 @@ pub fn count_platform_faults(ledger: &Ledger, verdicts: &Verdicts) -> usize {
             .is_some_and(|since| since.elapsed() >= FAULT_AGE_MIN);
 
         // A Pod can choose a network that gives it no interface on its Node.
-        let lacks_interface = matches!(&ip.hosting, Err(why) if why.contains(NO_POD_INTERFACE));
+        let lacks_interface = matches!(ip.cause, Some(FloatingCause::NoPodInterface(..)));
         if is_lasting && !lacks_interface {
             failing.insert(*address);
         }
@@ -122,6 +139,7 @@ fn read_rows(ledger: &Ledger) -> BTreeMap<RowKey, Row> {
         };
 
         let row = Row {
+            uid: Some(ip.uid.clone()),
             set: find_stateful_set(ledger, &pod.namespace, &pod.name),
             node: Some(pod.node.clone()),
             pools: vec![ip.pool.name],
@@ -139,6 +157,7 @@ fn add_reserved_rows(rows: &mut BTreeMap<RowKey, Row>, ledger: &Ledger, id: &Sta
     let set = name_stateful_set(id);
     for holding in ledger.holdings(id) {
         let row = Row {
+            uid: None,
             set: Some(set.clone()),
             node: None,
             pools: vec![holding.pool.name],
@@ -161,6 +180,7 @@ fn add_reserved_rows(rows: &mut BTreeMap<RowKey, Row>, ledger: &Ledger, id: &Sta
         let held = ledger.list_floating_ips_of(&pod.namespace, &pod.name, &pod.uid);
         if held.is_empty() {
             let row = Row {
+                uid: None,
                 set: Some(set.clone()),
                 node: tables.floating().get(&pod.uid).map(|row| row.node.clone()),
                 pools: spec.map(|spec| spec.pools.clone()).unwrap_or_default(),
@@ -181,23 +201,25 @@ fn apply_verdict(
     let key = |address| (pod.namespace.clone(), pod.name.clone(), address);
 
     for (address, ip) in &verdict.ips {
-        // A verdict may be a moment older than the ledger, and so be about the previous Node.
+        // A verdict may be a moment older than the ledger, and so be about the previous Pod.
         let row = rows.get_mut(&key(Some(*address)));
-        let Some(row) = row.filter(|row| row.node == verdict.node) else {
+        let Some(row) = row.filter(|row| row.uid.as_ref() == Some(&verdict.uid)) else {
             continue;
         };
 
-        (row.state, row.reason) = match &ip.hosting {
-            Ok(()) => (
+        (row.state, row.reason) = match &ip.cause {
+            None => (
                 State::Hosted,
                 Vec::from_iter(ip.warnings.clone()).join("; "),
             ),
-            Err(why) => (State::NotHosted, why.clone()),
+            Some(cause) if cause.is_lack_of_evidence() => (State::Assigned, cause.to_string()),
+            Some(cause) => (State::NotHosted, cause.to_string()),
         };
     }
 
     if let Err(why) = &verdict.grant {
         let row = Row {
+            uid: None,
             set: find_stateful_set(ledger, &pod.namespace, &pod.name),
             node: verdict.node.clone(),
             pools: verdict.pools.clone(),
@@ -245,7 +267,7 @@ fn encode_row((namespace, pod, address): &RowKey, row: Row) -> v1::FloatingIpSta
     item.stateful_set = row.set.to_message().unwrap_or_default();
     item.node = row.node.to_message().unwrap_or_default();
     item.pools = row.pools.to_message();
-    item.state = format!("{:?}", row.state);
+    row.state.name().clone_into(&mut item.state);
     item.reason = row.reason;
     item
 }

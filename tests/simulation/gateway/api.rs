@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use holdfast_bridge::gateway::cilium::compute_gateway_update;
-use holdfast_bridge::gateway::{Cluster, ClusterNode, Update};
+use holdfast_bridge::gateway::{Cluster, ClusterNode, FloatingReports, Update};
 use holdfast_egress::engine::NO_WITNESS_LABEL;
 use holdfast_k8s_client::{CiliumPolicies, Watchable};
 use holdfast_k8s_selection::PodAddress;
@@ -44,6 +44,7 @@ pub struct Api {
     /// For each IP, how often its Egress and its Pods were replaced by others.
     pub generations: [u8; IPS as usize],
     pub status: BTreeMap<(Name, IpAddr), Realisation>,
+    pub floating_reports: FloatingReports,
     pub has_changed: bool,
     /// If set, the last IP is that of a Cilium policy with this `spec.egressGateway`, and has no
     /// Pods.
@@ -58,6 +59,7 @@ impl Api {
             nodes,
             generations: Default::default(),
             status: BTreeMap::new(),
+            floating_reports: FloatingReports::new(),
             has_changed: true,
             cilium_gateway: None,
             floating: FloatingSet::default(),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use crate::gate_checker::GateChecker;
 use crate::machine::{Machine, Release};
 use crate::ports::PortChecker;
 
@@ -15,6 +16,7 @@ pub struct Checker {
     /// An IP that this Node must host, whatever becomes of its agent.
     pub kept_ip: Option<(IpAddr, usize)>,
     pub ports: PortChecker,
+    pub gates: GateChecker,
     /// The Nodes that pass an IP under the normal lease.
     passing: BTreeSet<usize>,
     /// The newest Egress whose Pods have left from each IP.

@@ -187,6 +187,7 @@ pub struct Controller {
     cluster_id: u64,
     index: u64,
     term: u64,
+    published_term: u64,
     leader: Option<Leader>,
     deposed: Option<Deposed>,
     /// The cluster version of a new install.
@@ -216,6 +217,7 @@ impl Controller {
             cluster_id,
             index,
             term: 1,
+            published_term: 0,
             leader,
             deposed: None,
             version,
@@ -242,6 +244,13 @@ impl Controller {
         self.leader
             .as_ref()
             .is_some_and(|leader| leader.listed_pods.is_some())
+    }
+
+    /// Whether the status is the present leader's, and its bridge can write to the Pods.
+    pub fn can_write_pods(&self) -> bool {
+        self.serving_term() == Some(self.published_term)
+            && self.has_listed_pods()
+            && !self.has_fault(ControllerFault::ApiDown)
     }
 
     pub fn can_write(&self) -> bool {
@@ -495,7 +504,11 @@ impl Controller {
                     };
                     leader.proposals.push_back((due, (rows, *action)));
                 }
-                Output::Status(status) => api.status = status,
+                Output::Status(status) => {
+                    api.status = status;
+                    api.floating_reports = leader.coordinator.list_floating_reports();
+                    self.published_term = self.term;
+                }
                 Output::Stream(..) | Output::Notice(_) => {}
                 Output::PodRangeWarning(text) => assert_eq!(text, None),
                 Output::FailoverBlocker(why) => self.failover_blocker = why,

@@ -26,6 +26,7 @@ pub struct FloatingPod {
     pub node: usize,
     /// `None` until it has a sandbox.
     pub ip: Option<IpAddr>,
+    pub is_gate_open: bool,
 }
 
 #[derive(Default)]
@@ -48,6 +49,7 @@ impl FloatingSet {
             uid: format!("pod{}", self.serial).into(),
             node,
             ip: None,
+            is_gate_open: false,
         };
         self.pods.insert(ordinal, pod);
     }

@@ -27,8 +27,8 @@ const RECOVERY_MS: u64 = 35_000;
 /// After this long, no lease, vouch or presumption from before a recovery is left.
 const CALM_MS: u64 = 13_000;
 const FOREVER: u64 = 1_000_000;
-/// The longest wait before IPs leave a Node without a gateway, and their move.
-const GATEWAY_WAIT_MS: u64 = 125_000;
+/// The time until an agent misses its gateway, the longest wait before IPs leave, and their move.
+const GATEWAY_WAIT_MS: u64 = 132_000;
 
 /// A seed has one history for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

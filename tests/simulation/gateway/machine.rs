@@ -14,6 +14,7 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 use rand::RngExt;
 
+use crate::gateway_probes::GatewayProbes;
 use crate::network::{Datagram, Network, Request, pop_due};
 
 pub const RESTART_LEASE: Duration = Duration::from_secs(10);
@@ -111,6 +112,7 @@ pub struct Machine {
     /// Replaces the limit of a hand-over that the leader names.
     pub hand_over_max: Option<u32>,
     pub inbox: Vec<v1::PeerMessage>,
+    gateway: GatewayProbes,
     stream: Option<u64>,
     /// Whether its next stream was opened before the replica led.
     has_waited_for_leader: bool,
@@ -251,6 +253,8 @@ impl Machine {
         if !self.has_agent() && !self.is_deselected && !self.has_fault(NodeFault::Down) {
             self.start_agent(network);
         }
+        self.gateway
+            .set_lost(self.has_fault(NodeFault::GatewayLost), now);
         let is_stalled = self.has_fault(NodeFault::StalledDataPlane);
         self.process
             .iter_mut()
@@ -305,6 +309,7 @@ impl Machine {
         self.last_release = self.release;
         self.stop = None;
         self.inbox.clear();
+        self.gateway = GatewayProbes::default();
         self.earlier_epochs.clone_from(&self.saved_epochs);
         self.write_boot_id();
     }
@@ -475,10 +480,9 @@ impl Machine {
                     {
                         extension.floating_restart_lease_ms = std::mem::take(millis);
                     }
-                    report
-                        .health
-                        .iter_mut()
-                        .for_each(|health| self.report_faults(health));
+                    if let Some(health) = &mut report.health {
+                        self.report_faults(health, &mut extension, network.now);
+                    }
                     remove_newer_fields(&mut report, release);
                     self.tamper.iter().for_each(|tamper| tamper(&mut report));
                     network.send_request(
@@ -516,19 +520,22 @@ impl Machine {
         }
     }
 
-    fn report_faults(&self, health: &mut v1::NodeHealth) {
+    fn report_faults(
+        &mut self,
+        health: &mut v1::NodeHealth,
+        extension: &mut v1::ReportExtension,
+        now: Instant,
+    ) {
         if self.has_fault(NodeFault::PoolUnserved) {
             let why = "its link has no carrier";
             health.unserved_pools.insert("lan".into(), why.into());
         }
 
-        let is_lost = self.has_fault(NodeFault::GatewayLost);
-        let why = if is_lost {
-            "the gateway does not answer"
-        } else {
-            ""
+        let mappings = match self.last_release {
+            Release::Current => extension.mappings.as_mut(),
+            _ => None,
         };
-        health.gateway_faults.insert("lan".into(), why.into());
+        self.gateway.fill_report(health, mappings, now);
     }
 }
 

@@ -5,15 +5,16 @@
 //! | file | has |
 //! |---|---|
 //! | `network` | the streams between agents and leaders |
-//! | `machine` | a Node, its agent and its faults |
+//! | `machine`, `gateway_probes` | a Node, its agent and its faults |
 //! | `api`, `floating_set` | the Kubernetes objects |
 //! | `controller` | the ledger, its leader and their faults |
-//! | `checker`, `epochs`, `ports` | what must hold at every step |
+//! | `checker`, `epochs`, `ports`, `gate_checker` | what must hold at every step |
 //! | `world` | runs them together |
 //! | `history` | a random history of operations and faults |
 //! | `scenarios` | scripted cases: timing, remedies, and agents that lie |
 //! | `moves` | scripted planned moves |
 //! | `floating` | what must hold for floating IPs at rest, and scripted cases |
+//! | `gates` | random and scripted cases for the readiness gate |
 //! | `long_lease` | scripted cases for the long lease of floating IPs |
 //! | `reboots` | scripted cases for the proof of a reboot |
 //! | `stops` | scripted upgrades and shutdowns |
@@ -28,6 +29,9 @@ mod controller;
 mod epochs;
 mod floating;
 mod floating_set;
+mod gate_checker;
+mod gates;
+mod gateway_probes;
 mod history;
 mod long_lease;
 mod machine;

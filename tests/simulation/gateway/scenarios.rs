@@ -306,7 +306,8 @@ fn ips_leave_a_node_without_a_gateway_unless_all_lack_one() {
         let mut world = start(4, Release::Current);
         nodes.for_each(|node| world.add_fault(node, NodeFault::GatewayLost, FOREVER));
 
-        world.run_for(7_000);
+        // The agent takes 6 s to miss the gateway, and the leader waits 8 s more.
+        world.run_for(13_000);
         assert_eq!(world.machines[3].passing_ips().len(), 3);
         world.run_for(4_000);
         assert_eq!(world.machines[3].passing_ips().is_empty(), !stays);

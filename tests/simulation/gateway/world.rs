@@ -91,7 +91,12 @@ impl World {
         self.machines
             .iter_mut()
             .for_each(|it| it.advance_time(term, &mut self.network));
+        let now = self.network.now;
+        self.checker
+            .gates
+            .record_faults(&self.api, &self.machines, now);
         for round in 0..1_000 {
+            self.checker.gates.observe(&self.api, &self.machines, now);
             self.record_policy_ip_hosts();
             if let Some(violation) = self.checker.find_violation(&self.machines) {
                 self.fail(&violation);
@@ -105,6 +110,7 @@ impl World {
             if let Some(violation) = self.controller.violation.take() {
                 self.fail(&violation);
             }
+            self.open_gates();
             self.deliver_datagrams();
             if self
                 .machines

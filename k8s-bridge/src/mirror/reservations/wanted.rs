@@ -70,12 +70,14 @@ fn has_unchecked_floating_pod(
     })
 }
 
-/// The Reservation that a StatefulSet should have. `None` if it should have none.
+/// The Reservation that a StatefulSet should have. `None` if it should have none. `present` is the
+/// status of the one that it has.
 pub fn build_desired_reservation(
     ledger: &TermLedger,
     feedback: &Feedback,
     objects: &Objects,
     key: &Key,
+    present: Option<&Value>,
 ) -> Result<Option<DesiredReservation>, ListingUnknown> {
     let Some(ObjectId::Reservation(id)) = key.object().filter(|_| key.kind == Kind::StatefulSet)
     else {
@@ -167,7 +169,8 @@ pub fn build_desired_reservation(
     if has_unchecked_floating_pod(ledger, feedback, objects, &id) {
         return Err(ListingUnknown);
     }
-    put_floating_states(&mut status, feedback.floating.list_for_set(key), times.now);
+    let pods = feedback.floating.list_for_set(key);
+    put_floating_states(&mut status, pods, present.is_some_and(is_hosted), times.now);
     ledger.read(|rows| status.name_previous_floating_ips(rows, &id.on_network(LABEL)));
 
     let mut status = serde_json::to_value(status)
@@ -261,9 +264,15 @@ fn choose_owner(rows: &Rows, row: &ReservationRow) -> Owner {
     }
 }
 
+fn is_hosted(status: &Value) -> bool {
+    let mut conditions = status["conditions"].as_array().into_iter().flatten();
+    conditions.any(|condition| condition["type"] == "Hosted" && condition["status"] == "True")
+}
+
 fn put_floating_states(
     status: &mut ReservationStatus,
     pods: Vec<(Name, FloatingState)>,
+    was_hosted: bool,
     now: Millis,
 ) {
     let mut hosting = Vec::new();
@@ -271,7 +280,7 @@ fn put_floating_states(
     for (pod, state) in pods {
         let of_pod = state.list_warnings().into_iter();
         warnings.extend(of_pod.map(|warning| format!("{pod}: {warning}")));
-        hosting.push((pod, state.check()));
+        hosting.push((pod, state.check_hosted(was_hosted)));
     }
 
     status.put_hosted(&hosting, now);

@@ -105,7 +105,9 @@ impl Reservations {
             // Another replica leads already.
             return Ok(());
         }
-        let wanted = build_desired_reservation(&self.ledger, &self.feedback, &self.objects, key);
+        let present = there.as_ref().map(|there| &there.status);
+        let wanted =
+            build_desired_reservation(&self.ledger, &self.feedback, &self.objects, key, present);
         // The next check of the pool's list has more information.
         let wanted = wanted.map_err(|ListingUnknown| Failure::Conflict)?;
         match (wanted, there) {

@@ -10,7 +10,7 @@ use holdfast_statemachine::{Ledger, Name};
 
 use super::node::{NODE_COUNT, Node, name_node};
 use super::pod::Pod;
-use crate::gateway::{Realisation, Realised};
+use crate::gateway::{FloatingReport, FloatingReports, Realisation, Realised};
 
 #[derive(Clone, Debug, PartialEq)]
 struct Mapping {
@@ -45,6 +45,16 @@ impl Gateway {
 
     pub fn expire_leases(&mut self, nodes: &[Node]) {
         self.0.retain(|_, mapping| nodes[mapping.node].has_lease());
+    }
+
+    /// The Pod of each IP that the ledger places.
+    pub fn list_reports(ledger: &Ledger) -> FloatingReports {
+        let reports = ledger.list_floating_ips().into_iter().map(|ip| {
+            let mut pod_ips = ip.pod.pod_ips.iter().copied();
+            let pod_ip = pod_ips.find(|pod_ip| pod_ip.is_ipv4() == ip.address.is_ipv4());
+            (ip.address, FloatingReport::new(ip.uid.clone(), pod_ip))
+        });
+        reports.collect()
     }
 
     /// Returns the state of each IP, for the bridge.

@@ -12,7 +12,7 @@ use super::step::Change::{
 };
 use super::step::Step::{
     self, BeginAtVersion5, Change, ChangeLeader, Create, EditPool, KillAgent, KillNode, LoseLedger,
-    RenamePool, Restore, Revive, SaveSnapshot, Settle, Upgrade, Wait,
+    RenamePool, Restore, Revive, SaveSnapshot, Settle, StallWatch, Upgrade, Wait,
 };
 use super::template::GATE;
 use super::template::Image::{AwaitsIp, Missing};
@@ -469,4 +469,18 @@ async fn only_a_pod_that_lost_its_ip_before_the_upgrade_gets_another() {
             .expect(&[Change(Bare, AnnotatePod(0, &[Dmz]))], &[next])
             .await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gate_does_not_open_on_the_state_of_the_previous_pod() {
+    let mut history = start(&[Create(Db), Change(Db, ListGate)], &[FIRST, SECOND]).await;
+
+    // The successor has its sandbox before the controller hears of it.
+    let steps = [
+        Change(Db, SetImage(Missing)),
+        Wait(10),
+        Change(Db, ForceDelete(0)),
+        StallWatch("pods"),
+    ];
+    history.expect(&steps, &[FIRST, SECOND]).await;
 }

@@ -380,7 +380,8 @@ impl World {
         self.gateway.expire_leases(&self.nodes);
         if self.serves_agents() {
             let states = ledger.read(|rows| self.gateway.follow_ledger(rows, &self.nodes));
-            self.view.publish(self.term, states);
+            let reports = ledger.read(Gateway::list_reports);
+            self.view.publish_with_floating(self.term, states, reports);
         }
     }
 

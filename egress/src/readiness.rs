@@ -1,0 +1,254 @@
+//! Decides whether a floating IP is proven to work for its Pod. The Pod's readiness gate opens on
+//! that and stays open, so the mere lack of a fault is not enough. No clock and no I/O.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+
+use holdfast_api::gateway::{NO_POD_INTERFACE, digest_mapping};
+use holdfast_bridge::gateway::{FloatingReport, FloatingReports, ReportedCause};
+use holdfast_statemachine::{Name, Revision};
+use tracing::debug;
+
+use crate::floating_map::{FloatingMap, Target};
+use crate::health::Health;
+use crate::lease::Agent;
+use crate::placements::{Item, Place, Placements};
+use crate::sessions::{AddressState, Sessions};
+
+/// The evidence that a floating IP lacks.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Gap {
+    /// The Node's agent has not reported its data plane to this leader.
+    NoReport,
+    NotMapped,
+    /// Its probe of the gateway has neither been answered nor timed out.
+    Probing,
+    /// It has got no answer, and another Node may still get one.
+    AwaitsOtherNodes,
+    /// It has got no answer, and another Node has.
+    GatewaySilent,
+}
+
+/// What this leader knows of a Pod's floating IP, as long as no fault contradicts it.
+#[derive(Clone, Copy, PartialEq)]
+enum Knowledge {
+    /// The Pod is older than this leader.
+    Inherited,
+    Proven,
+}
+
+/// All that the agents have reported to this leader.
+pub struct Evidence<'a> {
+    sessions: &'a Sessions,
+    health: &'a Health,
+    /// The result of [`Evidence::check_other_nodes`] for each pool.
+    by_pool: HashMap<&'a Name, Result<(), Gap>>,
+}
+
+impl<'a> Evidence<'a> {
+    pub fn new(sessions: &'a Sessions, health: &'a Health) -> Evidence<'a> {
+        Evidence {
+            sessions,
+            health,
+            by_pool: HashMap::new(),
+        }
+    }
+
+    /// The rule of the readiness gate, for an IP without a known fault.
+    fn check_proof(&mut self, item: &'a Item, target: &Target) -> Result<(), Gap> {
+        let agent = self.sessions.agents.get(&target.node);
+        let health = self.health.latest_report(&target.node);
+        let (agent, health) = agent.zip(health).ok_or(Gap::NoReport)?;
+
+        let is_mapped = if let Some(mappings) = &agent.mappings {
+            let digest = |pod_ip| digest_mapping(item.address, pod_ip, &target.uid);
+            target
+                .pod_ip
+                .is_some_and(|pod_ip| mappings.digests.contains(&digest(pod_ip)))
+        } else {
+            // An agent of 0.5.0 reports no mappings. Each Pod has its own epoch.
+            let hosted = agent.carried.get(&item.address);
+            hosted.is_some_and(|hosted| hosted.epoch == item.assignment.epoch)
+        };
+        if !is_mapped {
+            return Err(Gap::NotMapped);
+        }
+
+        let Some(pool) = &item.pool else {
+            return Ok(());
+        };
+        if is_probing(agent, pool) {
+            return Err(Gap::Probing);
+        }
+        match health.gateway_faults.get(&**pool) {
+            Some(fault) if fault.is_empty() => Ok(()),
+            // A routed pool has BGP sessions in the place of a gateway.
+            None if health.routed_pools.iter().any(|routed| **routed == **pool) => Ok(()),
+            _ => self.check_other_nodes(pool),
+        }
+    }
+
+    /// Checks that no Node gets an answer from a pool's gateway. Some sites have none, and only talk
+    /// to their LAN.
+    fn check_other_nodes(&mut self, pool: &'a Name) -> Result<(), Gap> {
+        let Evidence {
+            sessions, health, ..
+        } = *self;
+        let may_get_answer = |(node, agent): (&Name, &Agent)| match health.latest_report(node) {
+            Some(_) => is_probing(agent, pool),
+            // A withdrawn agent may never get as far as a probe, and one of 0.1.0 has none.
+            None => agent.may_host_ips() && !agent.is_of_earlier_release(),
+        };
+
+        *self.by_pool.entry(pool).or_insert_with(|| {
+            let mut awaited = sessions
+                .agents
+                .iter()
+                .filter(|(node, _)| !sessions.is_lost(node));
+            if health.has_way_out(pool) {
+                Err(Gap::GatewaySilent)
+            } else if awaited.any(may_get_answer) {
+                Err(Gap::AwaitsOtherNodes)
+            } else {
+                Ok(())
+            }
+        })
+    }
+
+    fn lacks_pod_interface(&self, address: IpAddr, node: &Name) -> bool {
+        let address = address.to_string();
+        let agent = self.sessions.agents.get(node);
+        let mappings = agent.and_then(|agent| agent.mappings.as_ref());
+        if mappings.is_some_and(|mappings| mappings.ips_without_interface.contains(&address)) {
+            return true;
+        }
+
+        // Agents of 0.5.0 and 0.6.0 say it only in a sentence.
+        let health = self.health.latest_report(node);
+        let fault = health.and_then(|health| health.floating_faults.get(&address));
+        fault.is_some_and(|fault| fault.starts_with(NO_POD_INTERFACE))
+    }
+
+    /// Kubernetes replaces no Pod of a StatefulSet on such a Node, so a person must act.
+    fn is_node_dead(&self, node: &Name, placements: &Placements) -> bool {
+        let agent = self.sessions.agents.get(node);
+        let is_silent = self.sessions.is_lost(node) || !agent.is_some_and(Agent::has_stream);
+        is_silent && placements.nodes.get(node).is_some_and(|host| host.is_down)
+    }
+}
+
+fn is_probing(agent: &Agent, pool: &str) -> bool {
+    let mut pools = agent
+        .mappings
+        .iter()
+        .flat_map(|mappings| &mappings.pools_in_probing);
+    pools.any(|name| name == pool)
+}
+
+/// What is known of each floating IP, with the revision of the Pod and sandbox that it applies to.
+pub struct Readiness(BTreeMap<IpAddr, (Revision, Knowledge)>);
+
+impl Readiness {
+    /// For a new leader, with the floating IPs that its ledger has.
+    pub fn new(floating: &FloatingMap) -> Readiness {
+        let all = floating.list_targets();
+        let inherited =
+            all.map(|(address, target)| (address, (target.revision, Knowledge::Inherited)));
+        Readiness(inherited.collect())
+    }
+
+    /// Leaves only the floating IPs `Hosted` that are proven, and returns the Pod of each. The
+    /// states must show all known faults.
+    pub fn review_states<'a>(
+        &mut self,
+        placements: &'a Placements,
+        floating: &FloatingMap,
+        mut evidence: Evidence<'a>,
+        states: &mut [AddressState],
+    ) -> FloatingReports {
+        let previous = std::mem::take(&mut self.0);
+        let mut reports = FloatingReports::new();
+
+        let all = placements.addresses.iter().zip(states);
+        for (item, state) in all.filter(|(item, _)| item.is_floating()) {
+            let Some(target) = floating.get(item.address) else {
+                continue;
+            };
+            let node = &target.node;
+
+            let mut known = None;
+            if let AddressState::Hosted(host) = state {
+                let before = previous.get(&item.address);
+                let before = before.filter(|(revision, _)| *revision == target.revision);
+                // After a restore, an IP may stay on its previous Node for a while.
+                let proof = if host == node {
+                    evidence.check_proof(item, target)
+                } else {
+                    Err(Gap::NotMapped)
+                };
+                known = update_knowledge(before.map(|(_, known)| *known), proof);
+
+                if known != Some(Knowledge::Proven)
+                    && let Err(gap) = proof
+                {
+                    debug!(address = %item.address, %node, ?gap, "the floating IP is not proven to work");
+                    *state = describe_gap(gap, node);
+                }
+            }
+
+            if known != Some(Knowledge::Proven)
+                && matches!(item.place, Place::On(_))
+                && evidence.is_node_dead(node, placements)
+            {
+                *state = AddressState::Blocked(describe_dead_node(node));
+                known = None;
+            }
+
+            let mut report = FloatingReport::new(target.uid.clone(), target.pod_ip);
+            if known == Some(Knowledge::Inherited) {
+                report.cause = Some(ReportedCause::NoEvidence);
+            } else if matches!(state, AddressState::Impaired(..))
+                && evidence.lacks_pod_interface(item.address, node)
+            {
+                report.cause = Some(ReportedCause::NoPodInterface);
+            }
+            reports.insert(item.address, report);
+            self.0
+                .extend(known.map(|known| (item.address, (target.revision, known))));
+        }
+        reports
+    }
+}
+
+/// Only evidence against an IP changes what is known of it. Otherwise each restart of an agent or a
+/// leader would make its status flap.
+fn update_knowledge(before: Option<Knowledge>, proof: Result<(), Gap>) -> Option<Knowledge> {
+    match proof {
+        Ok(()) => Some(Knowledge::Proven),
+        Err(Gap::NoReport | Gap::Probing | Gap::AwaitsOtherNodes) => before,
+        // A router that polices ARP misses some probes. If this lasts, it becomes a fault.
+        Err(Gap::GatewaySilent) if before == Some(Knowledge::Proven) => before,
+        Err(Gap::GatewaySilent | Gap::NotMapped) => None,
+    }
+}
+
+fn describe_gap(gap: Gap, node: &Name) -> AddressState {
+    let why = match gap {
+        Gap::NotMapped | Gap::Probing => return AddressState::Configuring(node.clone()),
+        Gap::NoReport => "its agent has not reported to the present leader",
+        Gap::AwaitsOtherNodes => {
+            "the pool's gateway does not answer it, and other Nodes have not reported yet"
+        }
+        Gap::GatewaySilent => {
+            "the pool's gateway does not answer it, although it answers other Nodes"
+        }
+    };
+    AddressState::Waiting(node.clone(), why.to_owned())
+}
+
+fn describe_dead_node(node: &Name) -> String {
+    format!(
+        "Node {node} is not Ready, and its agent does not respond: once the Node is powered off, \
+         delete the Pod by force, or give the Node the taint node.kubernetes.io/out-of-service"
+    )
+}

@@ -1,0 +1,72 @@
+//! Why a Pod lacks a floating IP that works. Decisions use the variant, and only people the text.
+
+use std::net::IpAddr;
+
+/// Why a Pod lacks a floating IP that works.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum FloatingCause {
+    /// The Pod does not ask for one.
+    #[error(
+        "the Pod asks for no floating IP: it lacks the annotation holdfast.dev/floating-ip-pools, \
+         or has hostNetwork"
+    )]
+    NotRequested,
+    /// The cluster version or the mode has no floating IPs.
+    #[error(
+        "holdfast.dev/floating-ip-pools changes no traffic yet: it needs mode standalone and cluster \
+         version 5. After an upgrade, `holdfast settings set --rules-hold 6` ends the rollback \
+         window; set the hold back to 0 afterwards"
+    )]
+    Unsupported,
+    /// The Pod has no Node.
+    #[error("the Pod is not scheduled")]
+    NotScheduled,
+    /// The Pod is being deleted.
+    #[error("the Pod is being deleted, and has no floating IP")]
+    Terminating,
+    /// The ledger has given it none, for this reason.
+    #[error("{0}")]
+    NotGranted(String),
+    /// No agent hosts any IP.
+    #[error(
+        "the Egress gateway is off, so the Pod's outbound traffic leaks, with the Node's IP as its \
+         source: set the chart's agent.egressGateway"
+    )]
+    GatewayOff,
+    /// The Pod has no sandbox.
+    #[error("the Pod has no IP yet")]
+    NoSandbox,
+    /// The gateway knows nothing of this Pod, or of its present sandbox.
+    #[error("floating IP {0} does not work: no agent has confirmed it")]
+    Unconfirmed(IpAddr),
+    /// The IP may have worked under the previous leader, and this one has no evidence yet.
+    #[error("floating IP {0} is not confirmed: {1}")]
+    NoEvidence(IpAddr, String),
+    /// The Pod has chosen a network that gives it no interface on its Node, or has just lost it.
+    #[error("floating IP {0} does not work: {1}")]
+    NoPodInterface(IpAddr, String),
+    /// Any other reason that the gateway gives.
+    #[error("floating IP {0} does not work: {1}")]
+    NotHosted(IpAddr, String),
+}
+
+impl FloatingCause {
+    /// Kubernetes explains the steps of a Pod's life itself, and a lack of evidence is no fault.
+    pub(crate) fn needs_event(&self) -> bool {
+        !matches!(
+            self,
+            Self::NotScheduled | Self::NoSandbox | Self::Terminating | Self::NoEvidence(..)
+        )
+    }
+
+    /// Whether nothing is known of the IP.
+    pub fn is_lack_of_evidence(&self) -> bool {
+        matches!(self, Self::NoEvidence(..))
+    }
+}
+
+/// The text of a cause, for the fields that are released as text.
+pub(super) fn format_cause(cause: Option<&FloatingCause>) -> Result<(), String> {
+    cause.map_or(Ok(()), |cause| Err(cause.to_string()))
+}

@@ -1,0 +1,107 @@
+//! A readiness gate opens only while its Pod's floating IP works.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use holdfast_statemachine::Name;
+
+use crate::api::Api;
+use crate::floating_set::{FloatingPod, floating_ip};
+use crate::gateway_probes::NOTICE_TIME;
+use crate::machine::{Machine, NodeFault, Release};
+
+/// How old a report may be when the leader acts on it: the time that its agent needs to notice a
+/// fault, and a lease.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(11);
+/// After this long without a fault, a Node has reported its gateway to any leader that waits for it.
+const STEADY_TIME: Duration = Duration::from_secs(15);
+
+#[derive(Default)]
+pub struct GateChecker {
+    /// When the floating IP of each Pod has last worked, by the Pod's UID.
+    last_worked: BTreeMap<Name, Instant>,
+    /// When each Node has last reached the gateway.
+    last_gateway: BTreeMap<usize, Instant>,
+    /// Since when each Node has had an agent and no fault.
+    steady_since: BTreeMap<usize, Instant>,
+}
+
+impl GateChecker {
+    /// Call it whenever a kernel may have changed.
+    pub fn observe(&mut self, api: &Api, machines: &[Machine], now: Instant) {
+        if api.floating.pods.values().all(|pod| pod.is_gate_open) {
+            return;
+        }
+
+        for (ordinal, pod) in &api.floating.pods {
+            let machine = &machines[pod.node];
+            if !pod.is_gate_open
+                && machine.hosts_ip(floating_ip(*ordinal))
+                && self.is_mapped(pod, machine)
+                && self.has_way_out(pod.node, machine, now)
+            {
+                self.last_worked.insert(pod.uid.clone(), now);
+            }
+        }
+    }
+
+    /// Call it whenever the time has advanced.
+    pub fn record_faults(&mut self, api: &Api, machines: &[Machine], now: Instant) {
+        for (node, machine) in machines.iter().enumerate() {
+            if !machine.has_fault(NodeFault::GatewayLost) {
+                self.last_gateway.insert(node, now);
+            }
+
+            let is_known = api.nodes.get(node).is_some_and(|object| !object.is_deleted);
+            if is_known
+                && machine.faults.is_empty()
+                && machine.running_release() >= Some(Release::Fifth)
+            {
+                self.steady_since.entry(node).or_insert(now);
+            } else {
+                self.steady_since.remove(&node);
+            }
+        }
+    }
+
+    /// The violation, if the gate of this Pod may not open now.
+    pub fn check_opening(&self, pod: &FloatingPod, now: Instant) -> Option<String> {
+        let FloatingPod { name, node, .. } = pod;
+        let age = self.last_worked.get(&pod.uid).map(|at| now - *at);
+        match age {
+            Some(age) if age <= REPORT_AGE_MAX => None,
+            Some(age) => Some(format!(
+                "the gate of {name} on n{node} opens {age:?} after its IP has last worked"
+            )),
+            None => Some(format!(
+                "the gate of {name} on n{node} opens, although its IP has never worked"
+            )),
+        }
+    }
+
+    /// The kernel keeps a mapping while its agent restarts.
+    fn is_mapped(&self, pod: &FloatingPod, machine: &Machine) -> bool {
+        let Some(map) = machine.programmed_floating_ips() else {
+            return self.last_worked.contains_key(&pod.uid);
+        };
+
+        // An agent of 0.5.0 confirms only the epoch, which precedes the Pod IP.
+        let needs_pod_ip = machine.last_release > Release::Fifth;
+        map.iter()
+            .any(|item| *item.pod_uid == *pod.uid && !(needs_pod_ip && item.pod_ip.is_empty()))
+    }
+
+    /// A site where no Node has a gateway only talks to its LAN.
+    fn has_way_out(&self, node: usize, machine: &Machine, now: Instant) -> bool {
+        // An older agent does not probe again for a new Pod.
+        let notice_time = match machine.last_release {
+            Release::Current => Duration::ZERO,
+            _ => NOTICE_TIME,
+        };
+        let last_gateway = self.last_gateway.get(&node);
+        let mut steady = self.steady_since.values();
+
+        last_gateway.is_some_and(|at| now <= *at + notice_time)
+            || !steady.any(|since| now >= *since + STEADY_TIME)
+    }
+}
