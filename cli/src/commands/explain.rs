@@ -233,8 +233,12 @@ async fn add_live_state(
     }
 
     let is_of_egress = |item: &Explained| {
-        let v1::Explanation { kind, text, .. } = &item.ledger;
-        kind == "Egress" || (kind == "Address" && text.contains("Egress"))
+        let v1::Explanation {
+            kind, addresses, ..
+        } = &item.ledger;
+        // Nobody holds a static egress IP.
+        let mut holders = addresses.iter().filter_map(|held| held.holder.as_ref());
+        kind == "Egress" || (kind == "Address" && holders.all(|holder| holder.kind == "Egress"))
     };
     if items.iter().any(is_of_egress)
         && let Some(described) = gateway::fetch_live_state(arguments, client, reading).await

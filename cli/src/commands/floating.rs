@@ -120,7 +120,8 @@ impl<T: Describable> Describable for WithFloatingIps<T> {
         items: Vec<Self>,
         description: v1::DescribeResponse,
     ) -> Vec<Self::Described> {
-        let (items, ips): (Vec<_>, Vec<_>) = items.into_iter().map(|it| (it.item, it.ips)).unzip();
+        let parts = items.into_iter().map(|joined| (joined.item, joined.ips));
+        let (items, ips): (Vec<_>, Vec<_>) = parts.unzip();
         let described = T::join_live_state(items, description).into_iter();
         described
             .zip(ips)
@@ -185,10 +186,12 @@ async fn fetch_from_leader_or_ledger(
         Err(error) => error,
     };
 
+    // A linearizable read would need the leader too.
     request.is_ledger_only = true;
-    let fetched = fetch(client, &request, reading).await?;
+    let fetched = fetch(client, &request, ReadOptions { stale: true }).await?;
     output::eprint_line(format_args!(
-        "the leader did not say whether floating IPs work; showing assignments only: {error}"
+        "the leader did not say whether floating IPs work; showing assignments only, as {} last knew them: {error}",
+        fetched.0.served_by
     ));
     Ok(fetched)
 }
@@ -222,7 +225,7 @@ pub async fn run(arguments: &ClientArguments, verb: FloatingVerb) -> Result<(), 
     // As in the other lists, an empty filter matches everything.
     let of = [("Node", node), ("ExternalIPPool", pool)]
         .into_iter()
-        .filter_map(|(kind, name)| Some(reference(kind, name.filter(|it| !it.is_empty())?)));
+        .filter_map(|(kind, name)| Some(reference(kind, name.filter(|name| !name.is_empty())?)));
     let mut request = build_request(of.collect());
     request.namespace = namespace.unwrap_or_default();
 

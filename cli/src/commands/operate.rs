@@ -8,9 +8,10 @@ use holdfast_api::{Client, ClientError};
 
 use super::arguments::{ClientArguments, ReadOptions};
 use super::gateway::leader_client;
-use super::names::parse_address;
-use super::output;
+use super::names::{parse_address, reference};
+use super::output::Format;
 use super::proposal::{Target, WithDryRun};
+use super::{floating, output};
 use crate::failure::Failure;
 
 /// See `holdfast drain --help`.
@@ -56,6 +57,8 @@ pub async fn drain_node(
         Err(error) => Some(format!("static egress IPs were not checked: {error}")),
     };
 
+    let staying = describe_floating_ips(&client, &node).await;
+
     let mut target = Target::new(client, drain.dry_run).await?;
     let results = match warning {
         Some(why) if tied.is_ok() && !force => vec![build_refusal(node, &why)],
@@ -67,7 +70,35 @@ pub async fn drain_node(
             results
         }
     };
-    target.print_outcome(arguments.output, &results, |result| result.text.clone())
+    target.print_outcome(arguments.output, &results, |result| result.text.clone())?;
+
+    for line in staying {
+        match arguments.output {
+            Format::Table => output::print_lines(&line)?,
+            _ => output::eprint_line(format_args!("{line}")),
+        }
+    }
+    Ok(())
+}
+
+/// A line for each floating IP on a Node. A drain moves none of them.
+async fn describe_floating_ips(client: &Client, node: &str) -> Vec<String> {
+    let mut request = floating::build_request(vec![reference("Node", node)]);
+    request.is_ledger_only = true;
+
+    // The drain itself reports an invalid name, or a controller that does not answer.
+    let Ok((_, ips)) = floating::fetch(client, &request, ReadOptions::default()).await else {
+        return Vec::new();
+    };
+    let assigned = ips.iter().filter(|ip| !ip.address.is_empty());
+    assigned
+        .map(|ip| {
+            format!(
+                "floating IP {} stays on Node {node} with Pod {}/{}: evict the Pod to move it",
+                ip.address, ip.namespace, ip.pod
+            )
+        })
+        .collect()
 }
 
 async fn list_tied_ips(leader: &Client, node: &str) -> Result<Vec<String>, ClientError> {

@@ -13,6 +13,8 @@ use super::route::{PORT, Route, expect_sources};
 use super::wait::{until, until_within};
 use crate::harness::{self, Kind};
 
+const GATE: &str = "holdfast.dev/floating-ip";
+
 pub const FLOATING: Dual = of_pools(50);
 /// One is behind a bridge, and the other on a link of its own.
 pub const HOMES: [Host; 2] = [Pod(1, 'b'), Pod(2, 'b')];
@@ -47,14 +49,21 @@ pub fn create_set(lab: &Lab) {
     lab.objects.create(Kind::StatefulSet, &set);
 }
 
-pub fn schedule_pod(lab: &Lab, home: Host, mut metadata: Value) {
+pub fn schedule_pod(lab: &Lab, home: Host, metadata: Value) {
+    create_pod(lab, home, metadata, false);
+}
+
+fn create_pod(lab: &Lab, home: Host, mut metadata: Value, has_gate: bool) {
     let Pod(node, _) = home else {
         panic!("{home} is no Pod")
     };
     lab.floating_nodes.lock().push(node);
     metadata["namespace"] = json!("default");
     metadata["labels"] = json!({"app": "db"});
-    let spec = json!({"nodeName": Node(node).to_string(), "containers": [{"name": "only", "image": "none"}]});
+    let mut spec = json!({"nodeName": Node(node).to_string(), "containers": [{"name": "only", "image": "none"}]});
+    if has_gate {
+        spec["readinessGates"] = json!([{"conditionType": GATE}]);
+    }
     lab.objects
         .create(Kind::Pod, &json!({"metadata": metadata, "spec": spec}));
 }
@@ -84,19 +93,28 @@ pub fn create_pools_apart(lab: &Lab) -> [Dual; 2] {
     [first.map(ip), last.map(ip)]
 }
 
-pub fn schedule_ordinal(lab: &Lab, home: Host) {
+fn build_ordinal_metadata(lab: &Lab) -> Value {
     let uid = &lab.objects.get(Kind::StatefulSet, "db")["metadata"]["uid"];
     let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": uid, "controller": true});
-    schedule_pod(
-        lab,
-        home,
-        json!({"name": "db-0", "annotations": build_annotations(), "ownerReferences": [owner]}),
-    );
+    json!({"name": "db-0", "annotations": build_annotations(), "ownerReferences": [owner]})
+}
+
+pub fn schedule_ordinal(lab: &Lab, home: Host) {
+    schedule_pod(lab, home, build_ordinal_metadata(lab));
+}
+
+/// Starts `db-0`, with or without the readiness gate.
+pub fn start_ordinal_with_gate(lab: &Lab, home: Host, has_gate: bool) {
+    create_pod(lab, home, build_ordinal_metadata(lab), has_gate);
+    lab.objects.report_addresses("db-0", &home.addresses());
+}
+
+pub fn is_gate_open(lab: &Lab) -> bool {
+    condition(&lab.objects.get(Kind::Pod, "db-0"), GATE)["status"] == "True"
 }
 
 pub fn start_ordinal(lab: &Lab, home: Host) {
-    schedule_ordinal(lab, home);
-    lab.objects.report_addresses("db-0", &home.addresses());
+    start_ordinal_with_gate(lab, home, false);
 }
 
 pub fn list_inbound(client: Host, home: Host) -> [Route; 2] {

@@ -21,6 +21,7 @@ mod floating;
 mod floating_faults;
 mod floating_list;
 mod floating_peers;
+mod gate;
 mod health;
 mod hosts;
 mod idle;
@@ -211,6 +212,9 @@ const FLOATING: &[Case<Lab>] = &[
     case!(floating_faults::a_service_never_leads_from_the_ip_to_its_node),
     case!(floating_faults::a_firewall_that_drops_inbound_connections_is_named),
     case!(floating_faults::a_bridge_without_hairpin_mode_is_named),
+    case!(gate::a_node_without_its_gateway_opens_none_whatever_restarts),
+    case!(gate::a_new_leader_keeps_a_working_ip_and_claims_no_successor),
+    case!(gate::a_dead_node_is_named_with_its_remedy),
     case!(floating_list::every_view_shows_a_dead_ip),
     case!(floating_list::only_the_platforms_faults_count_for_the_alert),
     case!(bypass::it_is_never_green_and_moves_nothing),
