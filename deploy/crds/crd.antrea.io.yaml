@@ -49,13 +49,13 @@ spec:
               advertisements:
                 properties:
                   egress:
-                    description: If set ({}), each Node advertises its routed egress IPs.
+                    description: If set ({}), each Node advertises its routed egress IPs and floating IPs.
                     type: object
                   pod:
-                    description: Ignored by Holdfast, which advertises only egress IPs.
+                    description: Ignored by Holdfast, which advertises only egress IPs and floating IPs.
                     type: object
                   service:
-                    description: Ignored by Holdfast, which advertises only egress IPs.
+                    description: Ignored by Holdfast, which advertises only egress IPs and floating IPs.
                     properties:
                       ipTypes:
                         items:
