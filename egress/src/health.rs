@@ -18,6 +18,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(4);
 /// noticed too.
 const GATEWAY_SETTLE_TIME: Duration = Duration::from_secs(8);
 
+/// So many Nodes on each pool's LAN probe its gateway, even if they host no IP.
+const OBSERVERS_PER_POOL: usize = 8;
+
 /// How many Nodes must confirm a fault before another Node loses its IPs.
 const CONFIRMATIONS_MIN: usize = 2;
 
@@ -32,6 +35,8 @@ struct Report {
     /// The time since which the gateway of each pool in `health.gateway_faults` has answered, or
     /// has not.
     gateway_since: HashMap<String, Instant>,
+    /// When `health.lan_pools` last changed, or the agent last lost a probe's result, as in a restart.
+    probing_since: Instant,
 }
 
 impl Report {
@@ -112,7 +117,15 @@ impl Health {
         });
         let gateway_since = gateway_since.collect();
 
-        let has_changed = before.is_none_or(|it| it.health != health);
+        let is_continued = |before: &&Report| {
+            let mut probed = before.health.gateway_faults.keys();
+            before.health.lan_pools == health.lan_pools
+                && probed.all(|pool| health.gateway_faults.contains_key(pool))
+        };
+        let continued = before.as_ref().filter(is_continued);
+        let probing_since = continued.map_or(now, |before| before.probing_since);
+
+        let has_changed = before.is_none_or(|before| before.health != health);
         self.reports.insert(
             node.clone(),
             Report {
@@ -122,6 +135,7 @@ impl Health {
                 steady_since,
                 unreachable_since,
                 gateway_since,
+                probing_since,
             },
         );
         has_changed
@@ -182,6 +196,29 @@ impl Health {
         self.reports
             .values()
             .any(|it| it.find_gateway_state(pool, true).is_some())
+    }
+
+    /// Whether a Node is to probe its gateways for comparison. In a large cluster, a pool's LAN may
+    /// have none of the Nodes that do so by themselves.
+    pub fn is_gateway_observer(&self, node: &str) -> bool {
+        let pools = self
+            .latest_report(node)
+            .into_iter()
+            .flat_map(|health| &health.lan_pools);
+        let mut observers = pools
+            .filter_map(|pool| self.on_lan.get(pool))
+            .flat_map(|lan| lan.nodes.iter().take(OBSERVERS_PER_POOL));
+        observers.any(|observer| **observer == *node)
+    }
+
+    /// Whether a Node on a pool's LAN may be about to report its first probe of the gateway. An
+    /// observer has to be told first, and an agent of 0.6.0 does not say that it probes.
+    pub fn is_first_probe_due(&self, node: &str, pool: &str, now: Instant) -> bool {
+        self.reports.get(node).is_some_and(|report| {
+            now < report.probing_since + GATEWAY_SETTLE_TIME
+                && !report.health.gateway_faults.contains_key(pool)
+                && report.health.lan_pools.iter().any(|name| name == pool)
+        })
     }
 
     /// The Nodes whose Pods may be unable to reach an Egress Node.
@@ -665,4 +702,27 @@ fn a_lost_gateway_counts_only_against_a_node_that_is_alone_in_that() {
     assert_eq!(seconds_at_fault(20..31, 0..0), [28, 29, 30]);
     // The other Node notices the loss later, and the return sooner.
     assert_eq!(seconds_at_fault(20..50, 26..44), [0; 0]);
+}
+
+#[test]
+fn each_pool_has_observers_on_its_own_lan_which_are_awaited_for_a_while() {
+    let mut health = Health::default();
+    let now = Instant::now();
+    let nodes: Vec<Name> = (100..200)
+        .map(|number| format!("n{number}").into())
+        .collect();
+    for (position, node) in nodes.iter().enumerate() {
+        let mut report = v1::NodeHealth::default();
+        if position >= 80 {
+            report.lan_pools.push("far".into());
+        }
+        health.handle_report(node, report, Duration::ZERO, now);
+    }
+
+    let observers = nodes.iter().filter(|node| health.is_gateway_observer(node));
+    assert!(observers.eq(&nodes[80..88]));
+
+    let is_due = |node, time| health.is_first_probe_due(node, "far", time);
+    assert!(is_due("n180", now) && !is_due("n100", now));
+    assert!(!is_due("n180", now + GATEWAY_SETTLE_TIME));
 }

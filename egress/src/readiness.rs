@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
+use std::time::Instant;
 
 use holdfast_api::gateway::{NO_POD_INTERFACE, digest_mapping};
 use holdfast_bridge::gateway::{FloatingReport, FloatingReports, ReportedCause};
@@ -41,15 +42,17 @@ enum Knowledge {
 pub struct Evidence<'a> {
     sessions: &'a Sessions,
     health: &'a Health,
+    now: Instant,
     /// The result of [`Evidence::check_other_nodes`] for each pool.
     by_pool: HashMap<&'a Name, Result<(), Gap>>,
 }
 
 impl<'a> Evidence<'a> {
-    pub fn new(sessions: &'a Sessions, health: &'a Health) -> Evidence<'a> {
+    pub fn new(sessions: &'a Sessions, health: &'a Health, now: Instant) -> Evidence<'a> {
         Evidence {
             sessions,
             health,
+            now,
             by_pool: HashMap::new(),
         }
     }
@@ -77,7 +80,7 @@ impl<'a> Evidence<'a> {
         let Some(pool) = &item.pool else {
             return Ok(());
         };
-        if is_probing(agent, pool) {
+        if self.is_probing(&target.node, agent, pool) {
             return Err(Gap::Probing);
         }
         match health.gateway_faults.get(&**pool) {
@@ -91,28 +94,36 @@ impl<'a> Evidence<'a> {
     /// Checks that no Node gets an answer from a pool's gateway. Some sites have none, and only talk
     /// to their LAN.
     fn check_other_nodes(&mut self, pool: &'a Name) -> Result<(), Gap> {
-        let Evidence {
-            sessions, health, ..
-        } = *self;
-        let may_get_answer = |(node, agent): (&Name, &Agent)| match health.latest_report(node) {
-            Some(_) => is_probing(agent, pool),
+        if let Some(result) = self.by_pool.get(pool) {
+            return *result;
+        }
+
+        let may_get_answer = |(node, agent): (&Name, &Agent)| match self.health.latest_report(node)
+        {
+            _ if self.sessions.is_lost(node) => false,
+            Some(_) => self.is_probing(node, agent, pool),
             // A withdrawn agent may never get as far as a probe, and one of 0.1.0 has none.
             None => agent.may_host_ips() && !agent.is_of_earlier_release(),
         };
 
-        *self.by_pool.entry(pool).or_insert_with(|| {
-            let mut awaited = sessions
-                .agents
-                .iter()
-                .filter(|(node, _)| !sessions.is_lost(node));
-            if health.has_way_out(pool) {
-                Err(Gap::GatewaySilent)
-            } else if awaited.any(may_get_answer) {
-                Err(Gap::AwaitsOtherNodes)
-            } else {
-                Ok(())
-            }
-        })
+        // A restored ledger may lack the sessions of the Nodes that get an answer.
+        let result = if self.health.has_way_out(pool) {
+            Err(Gap::GatewaySilent)
+        } else if self.sessions.is_recovering() || self.sessions.agents.iter().any(may_get_answer) {
+            Err(Gap::AwaitsOtherNodes)
+        } else {
+            Ok(())
+        };
+        self.by_pool.insert(pool, result);
+        result
+    }
+
+    fn is_probing(&self, node: &Name, agent: &Agent, pool: &str) -> bool {
+        let mut pools = agent
+            .mappings
+            .iter()
+            .flat_map(|mappings| &mappings.pools_in_probing);
+        pools.any(|name| name == pool) || self.health.is_first_probe_due(node, pool, self.now)
     }
 
     fn lacks_pod_interface(&self, address: IpAddr, node: &Name) -> bool {
@@ -137,16 +148,12 @@ impl<'a> Evidence<'a> {
     }
 }
 
-fn is_probing(agent: &Agent, pool: &str) -> bool {
-    let mut pools = agent
-        .mappings
-        .iter()
-        .flat_map(|mappings| &mappings.pools_in_probing);
-    pools.any(|name| name == pool)
+/// What this leader knows of the floating IPs.
+pub struct Readiness {
+    /// Each with the revision of the Pod and sandbox that it applies to.
+    known: BTreeMap<IpAddr, (Revision, Knowledge)>,
+    awaits_probes: bool,
 }
-
-/// What is known of each floating IP, with the revision of the Pod and sandbox that it applies to.
-pub struct Readiness(BTreeMap<IpAddr, (Revision, Knowledge)>);
 
 impl Readiness {
     /// For a new leader, with the floating IPs that its ledger has.
@@ -154,7 +161,15 @@ impl Readiness {
         let all = floating.list_targets();
         let inherited =
             all.map(|(address, target)| (address, (target.revision, Knowledge::Inherited)));
-        Readiness(inherited.collect())
+        Readiness {
+            known: inherited.collect(),
+            awaits_probes: false,
+        }
+    }
+
+    /// Whether the mere passing of time may prove an IP.
+    pub fn has_timers(&self) -> bool {
+        self.awaits_probes
     }
 
     /// Leaves only the floating IPs `Hosted` that are proven, and returns the Pod of each. The
@@ -166,7 +181,8 @@ impl Readiness {
         mut evidence: Evidence<'a>,
         states: &mut [AddressState],
     ) -> FloatingReports {
-        let previous = std::mem::take(&mut self.0);
+        let previous = std::mem::take(&mut self.known);
+        self.awaits_probes = false;
         let mut reports = FloatingReports::new();
 
         let all = placements.addresses.iter().zip(states);
@@ -193,6 +209,7 @@ impl Readiness {
                 {
                     debug!(address = %item.address, %node, ?gap, "the floating IP is not proven to work");
                     *state = describe_gap(gap, node);
+                    self.awaits_probes |= matches!(gap, Gap::Probing | Gap::AwaitsOtherNodes);
                 }
             }
 
@@ -213,22 +230,21 @@ impl Readiness {
                 report.cause = Some(ReportedCause::NoPodInterface);
             }
             reports.insert(item.address, report);
-            self.0
+            self.known
                 .extend(known.map(|known| (item.address, (target.revision, known))));
         }
         reports
     }
 }
 
-/// Only evidence against an IP changes what is known of it. Otherwise each restart of an agent or a
-/// leader would make its status flap.
+/// Only a lost mapping or a fault ends what is known of an IP. Otherwise its status would flap with
+/// each restart of an agent or a leader, and behind a router that polices ARP. A gateway that stays
+/// silent becomes a fault.
 fn update_knowledge(before: Option<Knowledge>, proof: Result<(), Gap>) -> Option<Knowledge> {
     match proof {
         Ok(()) => Some(Knowledge::Proven),
-        Err(Gap::NoReport | Gap::Probing | Gap::AwaitsOtherNodes) => before,
-        // A router that polices ARP misses some probes. If this lasts, it becomes a fault.
-        Err(Gap::GatewaySilent) if before == Some(Knowledge::Proven) => before,
-        Err(Gap::GatewaySilent | Gap::NotMapped) => None,
+        Err(Gap::NotMapped) => None,
+        Err(_) => before,
     }
 }
 

@@ -314,6 +314,11 @@ impl Sessions {
                 .any(|agent| agent.is_unconfirmed() && is_active(agent))
     }
 
+    /// Whether agents may run of which a restored or new ledger knows nothing.
+    pub fn is_recovering(&self) -> bool {
+        self.is_recovering
+    }
+
     /// Whether this leader has seen all leases from before a restore or a reinstall end.
     pub fn has_recovered(&self) -> bool {
         self.has_recovered

@@ -232,6 +232,11 @@ pub async fn run(arguments: &ClientArguments, verb: FloatingVerb) -> Result<(), 
     let fetch = async |client: &Client| {
         let fetched =
             fetch_from_leader_or_ledger(arguments, client, request.clone(), options.reading).await;
+
+        // Without a leader, a linearizable check of the filters would only delay the answer.
+        let mut options = options;
+        options.reading.stale |=
+            matches!(&fetched, Ok((header, _)) if header.stale_by_ms.is_some());
         filters::check_filters_if_empty(client, &request.of, options, fetched).await
     };
     list_view::fetch_and_print(arguments, options, fetch).await

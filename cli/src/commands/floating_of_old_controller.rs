@@ -19,14 +19,18 @@ pub async fn fetch(
     let (header, pools) = fetch_pools(client, Some(PoolKind::Externalippool), "", reading).await?;
 
     // The filter for a Node matches only egress IPs there.
-    let (nodes, others): (Vec<_>, Vec<_>) = request.of.iter().partition(|it| it.kind == "Node");
+    let (nodes, others): (Vec<_>, Vec<_>) =
+        request.of.iter().partition(|filter| filter.kind == "Node");
     let mut items = Vec::new();
     for pool in pools {
         let mut of = vec![reference("ExternalIPPool", &pool.name)];
         of.extend(others.iter().copied().cloned());
 
         let (_, held) = fetch_held_addresses(client, &of, reading).await?;
-        items.extend(held.into_iter().filter_map(|it| build_item(it, &pool.name)));
+        items.extend(
+            held.into_iter()
+                .filter_map(|held| build_item(held, &pool.name)),
+        );
     }
 
     items.retain(|item| request.namespace.is_empty() || item.namespace == request.namespace);

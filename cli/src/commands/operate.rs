@@ -70,7 +70,7 @@ pub async fn drain_node(
             results
         }
     };
-    target.print_outcome(arguments.output, &results, |result| result.text.clone())?;
+    let outcome = target.print_outcome(arguments.output, &results, |result| result.text.clone());
 
     for line in staying {
         match arguments.output {
@@ -78,7 +78,7 @@ pub async fn drain_node(
             _ => output::eprint_line(format_args!("{line}")),
         }
     }
-    Ok(())
+    outcome
 }
 
 /// A line for each floating IP on a Node. A drain moves none of them.

@@ -221,7 +221,7 @@ impl Coordinator {
         let reports = self.readiness.review_states(
             &self.placements,
             &self.floating,
-            Evidence::new(&self.sessions, &self.health),
+            Evidence::new(&self.sessions, &self.health, turn.now),
             &mut states,
         );
         self.states.set_floating_reports(reports);

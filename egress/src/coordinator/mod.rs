@@ -448,8 +448,10 @@ impl Coordinator {
         }
         self.health
             .retain(|node| self.sessions.agents.get(node).is_some_and(Agent::is_leased));
-        self.has_changed |=
-            self.has_deferred_change || self.health.has_faults() || self.failed_ips.has_timers();
+        self.has_changed |= self.has_deferred_change
+            || self.health.has_faults()
+            || self.failed_ips.has_timers()
+            || self.readiness.has_timers();
         self.has_changed |= self.bgp.prune_lost_nodes(&self.placements, |node| {
             self.health.latest_report(node).is_some()
         });

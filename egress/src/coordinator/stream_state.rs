@@ -19,6 +19,7 @@ pub(super) struct Stream {
     pub(super) awaits_pods: Option<bool>,
     pub(super) peer_ranges: Option<Vec<IpNet>>,
     pub(super) pod_ranges: Option<Vec<IpNet>>,
+    pub(super) is_gateway_observer: Option<bool>,
     pub(super) is_delegated: bool,
 }
 

@@ -400,6 +400,12 @@ impl Coordinator {
             extension.pod_ranges.get_or_insert_default().cidrs =
                 ranges.map(IpNet::to_string).collect();
         }
+
+        let is_observer = Some(self.health.is_gateway_observer(node));
+        if stream.is_gateway_observer != is_observer {
+            stream.is_gateway_observer = is_observer;
+            extension.is_gateway_observer = is_observer;
+        }
         extension
     }
 
@@ -423,7 +429,12 @@ impl Coordinator {
             .as_ref()
             .is_some_and(|sent| *sent != self.peer_ranges || stream.pod_ranges != self.pod_ranges);
 
+        let has_new_role = stream
+            .is_gateway_observer
+            .is_some_and(|sent| sent != self.health.is_gateway_observer(node));
+
         let has_more = stale_map.is_some()
+            || has_new_role
             || has_stale_ranges
             || has_routes
             || has_topology

@@ -64,22 +64,15 @@ impl Hosting<'_> {
             }
         };
 
-        // A gate is the record of whether an earlier leader has had proof for this Pod.
-        let gate = self
-            .live
-            .read_pod_progress()
-            .filter(|progress| progress.has_gate);
-        match (report.cause, gate) {
-            (Some(ReportedCause::NoEvidence), Some(gate)) if is_of_sandbox && gate.is_gate_open => {
-                Ok(())
+        // A closed gate shows that no earlier leader has had proof either.
+        let progress = self.live.read_pod_progress().unwrap_or_default();
+        let may_have_worked = is_of_sandbox && (progress.is_gate_open || !progress.has_gate);
+        Err(match report.cause {
+            Some(ReportedCause::NoEvidence) if may_have_worked => {
+                FloatingCause::NoEvidence(address, why)
             }
-            (Some(ReportedCause::NoEvidence), None) if is_of_sandbox => {
-                Err(FloatingCause::NoEvidence(address, why))
-            }
-            (Some(ReportedCause::NoPodInterface), _) => {
-                Err(FloatingCause::NoPodInterface(address, why))
-            }
-            _ => Err(FloatingCause::NotHosted(address, why)),
-        }
+            Some(ReportedCause::NoPodInterface) => FloatingCause::NoPodInterface(address, why),
+            _ => FloatingCause::NotHosted(address, why),
+        })
     }
 }

@@ -40,14 +40,20 @@ pub(super) struct Claim {
 impl Claim {
     /// `None` if any IP will do for the Pod.
     pub(super) fn from_request(float: &Float) -> Option<Claim> {
-        let identity = float.identity.as_ref().map(|it| it.name.clone());
+        let identity = float
+            .identity
+            .as_ref()
+            .map(|identity| identity.name.clone());
         let fixed = float.addresses.clone();
-        (identity.is_some() || !fixed.is_empty()).then_some(Claim { identity, fixed })
+        if identity.is_none() && fixed.is_empty() {
+            return None;
+        }
+        Some(Claim { identity, fixed })
     }
 
     fn competes_with(&self, other: &Claim) -> bool {
         (self.identity.is_some() && self.identity == other.identity)
-            || self.fixed.iter().any(|it| other.fixed.contains(it))
+            || self.fixed.iter().any(|ip| other.fixed.contains(ip))
     }
 }
 

@@ -247,11 +247,10 @@ impl FloatingImport<'_> {
         } else {
             pod.has_sandbox()
         };
-        float.addresses = written
-            .get(annotations::FLOATING_IPS)
-            .filter(|_| is_original)
-            .and_then(|list| annotations::fixed(list).ok())
-            .unwrap_or_default();
+        float.addresses = match written.get(annotations::FLOATING_IPS) {
+            Some(list) if is_original => annotations::fixed(list).unwrap_or_default(),
+            _ => Vec::new(),
+        };
 
         self.ledger
             .read(|ledger| add_successor_pools(ledger, &mut float));

@@ -98,9 +98,9 @@ fn check_set(
     // A running controller knows the Nodes and their agents.
     let reservation = reservations
         .iter()
-        .filter(|it| (it.namespace(), it.name_any()) == (set.namespace(), set.name_any()));
+        .filter(|other| (other.namespace(), other.name_any()) == (set.namespace(), set.name_any()));
     let mut conditions = reservation
-        .filter_map(|it| it.data["status"]["conditions"].as_array())
+        .filter_map(|reservation| reservation.data["status"]["conditions"].as_array())
         .flatten();
     match conditions.find(|condition| condition["type"] == "Hosted") {
         Some(hosted) if hosted["status"] == "True" => None,

@@ -139,7 +139,7 @@ fn select_for_ordinal(
     };
 
     let select = |family| {
-        let mut of_family = fixed.iter().filter(|it| Family::of(**it) == family);
+        let mut of_family = fixed.iter().filter(|ip| Family::of(**ip) == family);
         // Whoever annotates one Pod lists only that Pod's address.
         if is_own_list && of_family.clone().count() == 1 {
             return of_family.next().copied();
@@ -152,7 +152,7 @@ fn select_for_ordinal(
 /// One address of each family, IPv4 first: that of `preferred`, or else that of `others`.
 pub fn merge_by_family(preferred: &[IpAddr], others: &[IpAddr]) -> Vec<IpAddr> {
     let all = preferred.iter().chain(others).copied();
-    let choose = |family| all.clone().find(|it| Family::of(*it) == family);
+    let choose = |family| all.clone().find(|ip| Family::of(*ip) == family);
     Family::ALL.into_iter().filter_map(choose).collect()
 }
 

@@ -329,7 +329,7 @@ impl Plan<'_> {
             .iter()
             .find(|(address, exit)| !exit.is_routed && !is_beside_node_ip(**address))?;
         Some(format!(
-            "egress IP {address} is not in the subnet of the Node's IP, so check that the Node routes its traffic \
+            "{address} is not in the subnet of the Node's IP, so check that the Node routes its traffic \
              through {}, and that Cilium does not masquerade other Pods to it (`cilium-dbg shell -- db/show node-addresses`)",
             self.network.links.get(&exit.link)?.name
         ))

@@ -192,7 +192,7 @@ impl Claims {
                 } else {
                     Claim::PROBING
                 };
-                debug!(%address, epoch, ?phase, "claiming an egress IP");
+                debug!(%address, epoch, ?phase, "claiming an IP");
 
                 let mut claim = Claim::new(epoch, phase, now);
                 claim.continuity = self.released.begin_claim(address, epoch, now);
@@ -227,7 +227,7 @@ impl Claims {
             }
             match exit {
                 Err(error) => {
-                    debug!(%address, %error, "cannot host an egress IP");
+                    debug!(%address, %error, "cannot host an IP");
                     if error.is_of_node() {
                         claim.fail(error.to_string(), now);
                     } else {

@@ -30,6 +30,8 @@ pub struct DesiredState {
     pub peer_ranges: Networks,
     /// The CNI's ranges from which a new Pod may get its IP, even if they have no Pod yet.
     pub pod_ranges: Networks,
+    /// Whether the leader needs this Node's gateway probes, to compare other Nodes with it.
+    pub is_gateway_observer: bool,
     /// Whether a selected Pod is about to start on this Node, or was a moment ago.
     pub awaits_pods: bool,
     pub has_assignments: bool,

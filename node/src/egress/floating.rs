@@ -208,8 +208,9 @@ impl Ties {
             let route = orders.routes.get(pod);
             let runs = network.links.contains_key(&tie.link)
                 && route.is_none_or(|route| route.pod_uid == tie.uid);
-            plan.blocked
-                .extend((runs && route.is_none()).then_some(pod));
+            if runs && route.is_none() {
+                plan.blocked.insert(*pod);
+            }
             runs || listed.contains(pod)
         });
         if self.by_pod_ip != before

@@ -36,7 +36,9 @@ impl FloatingPeers {
         let has_other_port =
             connection.protocol == UDP && connection.source.port() != connection.client.port();
 
-        if let Some(own) = self.pods.get(&client).filter(|_| leads_to(&self.ranges)) {
+        if let Some(own) = self.pods.get(&client)
+            && leads_to(&self.ranges)
+        {
             source != *own || has_other_port
         } else if has_other_port && self.ranges.contains(client) && self.hosted.contains(&dialled) {
             true

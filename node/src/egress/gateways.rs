@@ -22,7 +22,8 @@ const MISSES_MAX: u8 = 3;
 /// An Egress Node repeats a probe for longer than the leader waits, because a router that polices
 /// ARP answers only some.
 const REPEATS_MAX: u8 = 32;
-/// So many Nodes check their own LAN without hosting an IP. Each probe is a broadcast.
+/// So many Nodes check their own LAN without hosting an IP, beside those that the leader names.
+/// Each probe is a broadcast.
 const OBSERVERS_MAX: usize = 64;
 /// The most routes of one pool whose gateways are probed.
 const ROUTES_MAX: usize = 8;
@@ -114,6 +115,7 @@ impl Gateways {
         // A Node that has lost its way out goes on, or it would look healthy as soon as its IPs
         // have left.
         let checks_own_lan = plan.leased_ips().next().is_some()
+            || plan.orders.is_gateway_observer
             || plan
                 .orders
                 .nodes

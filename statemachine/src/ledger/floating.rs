@@ -198,7 +198,7 @@ impl Ledger {
         }
         let find_address = |family| {
             self.address_used_by_pod(&id, ordinal, family)
-                .or_else(|| direct.iter().copied().find(|it| Family::of(*it) == family))
+                .or_else(|| direct.iter().copied().find(|ip| Family::of(*ip) == family))
         };
         Family::ALL.into_iter().filter_map(find_address).collect()
     }
@@ -249,16 +249,13 @@ impl Ledger {
     }
 
     fn find_hosting_blocker(&self, pool: &PoolId, node: &Name) -> Option<Obstacle> {
-        let row = self
-            .tables()
-            .pools()
-            .get(pool)
-            .filter(|_| self.is_floating_pool(pool));
-        match (row, self.tables().nodes().get(node)) {
+        let tables = self.tables();
+        match (tables.pools().get(pool), tables.nodes().get(node)) {
+            _ if !self.is_floating_pool(pool) => Some(Obstacle::NotFloating),
             (None, _) => Some(Obstacle::NotFloating),
             (_, None) => Some(Obstacle::NodeGone),
-            (Some(pool), Some(node)) => (!pool.wanted.node_selector.matches(&node.labels))
-                .then_some(Obstacle::SelectorMismatch),
+            (Some(pool), Some(node)) if pool.wanted.node_selector.matches(&node.labels) => None,
+            (Some(_), Some(_)) => Some(Obstacle::SelectorMismatch),
         }
     }
 }

@@ -48,7 +48,7 @@ impl World {
         is_of_pod && state == Some(&Realised::On(self.machines[pod.node].name.clone()))
     }
 
-    /// Whether a Pod whose gate is open counts as hosted.
+    /// Whether the condition `Hosted` stays true, if it was.
     fn is_shown_as_hosted(&self, ordinal: u8) -> bool {
         let report = &self.api.floating_reports[&floating_ip(ordinal)];
         self.is_proven(ordinal) || report.cause == Some(ReportedCause::NoEvidence)
@@ -248,4 +248,19 @@ fn a_dead_node_is_called_dead() {
     world.expect_within(6_000, "the status names the remedy", |world| {
         matches!(&world.api.status[&key].state, Realised::Blocked(why) if why.contains("delete the Pod by force"))
     });
+}
+
+#[test]
+fn the_first_node_to_reach_a_new_ledger_is_not_taken_for_the_only_one() {
+    let mut world = start_with_pod();
+    world.add_fault(NEXT, NodeFault::GatewayLost, FOREVER);
+    world.start_floating_pod(1, NEXT);
+    world.run_for(15_000);
+
+    for node in (0..=HOST).filter(|node| *node != NEXT) {
+        world.add_fault(node, NodeFault::CutToLeader, 2_500);
+    }
+    world.reinstall();
+    world.run_for(20_000);
+    assert!(!world.is_gate_open(1));
 }

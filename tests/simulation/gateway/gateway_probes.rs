@@ -49,6 +49,7 @@ impl GatewayProbes {
             self.pending_since = None;
         }
 
+        health.lan_pools.push("lan".into());
         if let Some(has_answer) = self.has_answer {
             let why = if has_answer {
                 ""

@@ -58,6 +58,8 @@ pub enum Event {
     PeerRanges(Networks),
     /// As in [`DesiredState::pod_ranges`].
     PodRanges(Networks),
+    /// As in [`DesiredState::is_gateway_observer`].
+    GatewayObserver(bool),
     /// A host on the LAN has claimed an IP by ARP or NDP.
     AddressClaimed(AddressClaim),
     /// The lease has expired, or is valid again.
@@ -270,6 +272,16 @@ impl DataPlane {
                 self.orders.pod_ranges = ranges;
                 self.request_update(now);
             }
+            Event::GatewayObserver(is_observer)
+                if is_observer == self.orders.is_gateway_observer => {}
+            Event::GatewayObserver(is_observer) => {
+                debug!(
+                    is_observer,
+                    "the leader has chosen other Nodes to probe the gateways"
+                );
+                self.orders.is_gateway_observer = is_observer;
+                self.schedule.advance_to(now);
+            }
             Event::AddressClaimed(claim) => {
                 return Continue(self.handle_address_claim(claim, now));
             }
@@ -355,7 +367,7 @@ impl DataPlane {
                 .get_mut(address)
                 .filter(|claim| claim.is_hosted() && claim.interface.is_some())
             {
-                debug!(%address, "announcing an egress IP again, because its connections get no answer");
+                debug!(%address, "announcing an IP again, because its connections get no answer");
                 claim.start_announcing();
             }
         }
@@ -385,7 +397,7 @@ impl DataPlane {
             .claims
             .send_frames(&self.lan, now, |address, _| self.leased.covers(address))
         {
-            debug!("the probes for an egress IP found no other host");
+            debug!("the probes for an IP found no other host");
             self.failpoints.stop_if_set("probed");
             self.request_update(now);
         }

@@ -98,7 +98,7 @@ impl DataPlane {
             return Ok(());
         }
 
-        debug!("the Node has no lease; suspending its egress IPs");
+        debug!("the Node has no lease; suspending its IPs");
 
         // This does not wait for a transaction.
         for (address, claim) in &mut self.claims.all {

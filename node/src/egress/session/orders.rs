@@ -73,6 +73,10 @@ impl Session {
             self.outputs
                 .push(Output::DataPlane(Event::PodRanges(cidrs.collect())));
         }
+        if let Some(is_observer) = extension.is_gateway_observer {
+            self.outputs
+                .push(Output::DataPlane(Event::GatewayObserver(is_observer)));
+        }
         let id = stream.received;
         if order != v1::NodeOrder::default() {
             self.update_route_digests(&order);

@@ -49,3 +49,25 @@ fn an_answer_from_before_a_mapping_does_not_count_for_it() {
     assert_eq!(is_probing, [true, false, false, true]);
     assert_eq!(gateways.list_findings().faults["p"], "");
 }
+
+#[test]
+fn a_node_of_a_large_cluster_probes_only_at_the_leaders_request() {
+    let mut node = Node::routed();
+    node.desired.named_pools.push(Pool {
+        name: "p".to_owned(),
+        addresses: vec![ip("10.88.200.1")],
+        gateway: Some(cidr("10.88.0.9/16")),
+        vlan: None,
+    });
+    for number in 0..64 {
+        node.desired.nodes.insert(format!("a{number}"), Vec::new());
+    }
+
+    let is_probing = [false, true].map(|is_observer| {
+        node.desired.is_gateway_observer = is_observer;
+        let mut gateways = Gateways::default();
+        gateways.choose_targets("here", &node.plan());
+        !gateways.list_findings().pools_in_probing.is_empty()
+    });
+    assert_eq!(is_probing, [false, true]);
+}
