@@ -13,6 +13,14 @@ use holdfast_statemachine::Name;
 /// one.
 const LARGEST_BLOCKS: std::ops::Range<u32> = 8..12;
 
+/// The block of one of the first eight Pods from which this one was divided, or else itself.
+fn find_first_block(mut block: u32) -> u32 {
+    while block >= 4 * LARGEST_BLOCKS.start {
+        block /= 2;
+    }
+    block
+}
+
 /// The half of the shared ports that an IP's Node uses for UDP.
 ///
 /// Only that Node knows which Pod has which shared port. Its successor is sent the other half, so
@@ -186,21 +194,19 @@ impl PortBlocks {
     /// of the largest block. Returns the Pod that has lost that half.
     /// Beyond 1,024 Pods it gives nothing.
     pub fn allocate_block(&mut self, pod: IpAddr) -> Option<IpAddr> {
+        if let Some(block) = self.find_unshared_block() {
+            self.claim_free_block(pod, block);
+            return None;
+        }
+
         if self.free.is_empty() {
             self.end_cool_down(0);
         }
         if let Some(&block) = self.free.first() {
-            // So the first eight Pods take nothing from each other.
-            self.claim_block(
-                pod,
-                if LARGEST_BLOCKS.contains(&block) {
-                    2 * block
-                } else {
-                    block
-                },
-            );
+            self.claim_free_block(pod, block);
             return None;
         }
+
         let (block, other) = self
             .used
             .first_entry()
@@ -209,6 +215,29 @@ impl PortBlocks {
         self.assign_block(other, 2 * block);
         self.assign_block(pod, 2 * block + 1);
         Some(other)
+    }
+
+    /// A free or released block that was not divided from a running Pod's. Such a Pod's older flows
+    /// keep their ports for as long as they last, whereas replies to a deleted Pod soon end.
+    fn find_unshared_block(&self) -> Option<u32> {
+        let occupied: BTreeSet<u32> = self.used.keys().copied().map(find_first_block).collect();
+
+        // The Pod that has just been deleted is the most likely to get replies.
+        let released = self
+            .cooling
+            .iter()
+            .take(self.cooling.len().saturating_sub(1));
+        let mut candidates = self.free.iter().chain(released).copied();
+        candidates.find(|block| !occupied.contains(&find_first_block(*block)))
+    }
+
+    fn claim_free_block(&mut self, pod: IpAddr, block: u32) {
+        // So the first eight Pods take nothing from each other.
+        if LARGEST_BLOCKS.contains(&block) {
+            self.claim_block(pod, 2 * block);
+        } else {
+            self.claim_block(pod, block);
+        }
     }
 
     pub fn release_block(&mut self, pod: IpAddr) {
@@ -329,4 +358,33 @@ fn a_released_block_is_the_last_to_be_given_again() {
             .all(|window| BTreeSet::from_iter(window).len() == 8),
         "{given:?}"
     );
+}
+
+#[test]
+fn after_a_scale_down_no_pod_gets_the_ports_of_one_that_runs() {
+    use holdfast_api::gateway::SourcePorts;
+    let pod = |number: u32| IpAddr::from(number.to_be_bytes());
+    let ports = |blocks: &PortBlocks, number| {
+        let block = blocks.block_of(pod(number)).unwrap();
+        SourcePorts::of(block).unwrap().unprivileged
+    };
+
+    for added in 5..40 {
+        let mut blocks = PortBlocks::default();
+        (0..4).for_each(|number| _ = blocks.allocate_block(pod(number)));
+        let first = [0, 1, 2].map(|number| ports(&blocks, number));
+
+        (4..4 + added).for_each(|number| _ = blocks.allocate_block(pod(number)));
+        (4..4 + added).for_each(|number| blocks.release_block(pod(number)));
+
+        for _ in 0..20 {
+            let previous = blocks.block_of(pod(3));
+            blocks.release_block(pod(3));
+            blocks.allocate_block(pod(3));
+
+            let start = *ports(&blocks, 3).start();
+            assert!(!first.iter().any(|range| range.contains(&start)), "{added}");
+            assert_ne!(blocks.block_of(pod(3)), previous);
+        }
+    }
 }
