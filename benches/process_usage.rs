@@ -24,10 +24,17 @@ pub fn read_cpu_time(pid: u32) -> Result<Duration> {
 }
 
 pub fn read_resident_mib(pid: u32) -> Result<f64> {
+    read_memory_mib(pid, "VmRSS")
+}
+
+/// A field of `/proc/PID/status`.
+pub fn read_memory_mib(pid: u32, field: &str) -> Result<f64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let kib = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
+    let kib = status.lines().find_map(|line| {
+        line.strip_prefix(field)?
+            .strip_prefix(':')?
+            .strip_suffix("kB")
+    });
     Ok(kib
         .context("the process has ended")?
         .trim()

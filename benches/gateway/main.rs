@@ -7,6 +7,7 @@
 
 mod failover;
 mod floating;
+mod memory;
 #[allow(dead_code, reason = "each benchmark uses a part of it")]
 #[path = "../process_usage.rs"]
 mod process_usage;
@@ -31,7 +32,7 @@ struct Options {
     #[arg(long)]
     quick: bool,
     /// Measure only this part
-    #[arg(long, value_parser = ["failover", "connections", "cilium", "load", "floating", "rollout", "throughput"])]
+    #[arg(long, value_parser = ["failover", "connections", "cilium", "load", "floating", "memory", "rollout", "throughput"])]
     only: Option<String>,
     /// Another holdfast, whose agent the part `rollout` measures beside this one
     #[arg(long, value_name = "FILE")]
@@ -60,12 +61,13 @@ fn measure(options: &Options, directory: PathBuf) {
     let run_rollout = |lab: &mut Lab, is_quick| rollout::run(lab, is_quick, reference);
 
     // The last part leaves its Egresses behind.
-    let parts: [(&str, Part); 7] = [
+    let parts: [(&str, Part); 8] = [
         ("failover", &failover::run),
         ("connections", &failover::run_with_connections),
         ("cilium", &failover::run_with_cilium),
         ("load", &failover::run_under_load),
         ("floating", &floating::run),
+        ("memory", &memory::run),
         ("rollout", &run_rollout),
         ("throughput", &throughput::run),
     ];

@@ -109,16 +109,22 @@ async fn run(verb: Option<Verb>) -> Result<(), Failure> {
     }
 }
 
+/// Each worker has a stack and a heap of its own, so with one for each core, an agent's memory would
+/// grow with its Node's size. Its gateway has its own threads.
+const AGENT_WORKERS: usize = 2;
+
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     let read = Holdfast::from_arg_matches(&command_line::parse_args(command()));
     let verb = read
         .unwrap_or_else(|error| command_line::exit_with_error(&error.format(&mut command())))
         .verb;
-    let runtime = match tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-    {
+
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if matches!(verb, Some(Verb::Agent(_))) {
+        runtime.worker_threads(AGENT_WORKERS);
+    }
+    let runtime = match runtime.enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return report_exit(Err(Failure::from(error))),
     };
