@@ -43,10 +43,6 @@ mod term_client;
 mod waiting_pools;
 
 #[cfg(test)]
-mod floating_workloads;
-#[cfg(test)]
-mod returning_owners;
-#[cfg(test)]
 mod tests;
 
 pub use data_volume::DataVolume;

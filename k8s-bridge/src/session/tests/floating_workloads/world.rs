@@ -23,8 +23,8 @@ use crate::gateway::GatewayView;
 use crate::in_memory::InMemory;
 use crate::ledger::Ledger;
 use crate::session::Options;
-use crate::session::returning_owners::cluster::Cluster;
-use crate::session::returning_owners::manifests::path;
+use crate::session::tests::returning_owners::cluster::Cluster;
+use crate::session::tests::returning_owners::manifests::path;
 
 /// Long enough for a Pod to be replaced.
 const STALL_SECONDS: u32 = 12;

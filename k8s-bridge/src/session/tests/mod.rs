@@ -1,4 +1,9 @@
 //! Tests of successive leader sessions with an in-memory ledger and API server.
+//!
+//! `floating_workloads` and `returning_owners` run them in simulated clusters.
+
+mod floating_workloads;
+mod returning_owners;
 
 use std::sync::Arc;
 use std::time::Duration;

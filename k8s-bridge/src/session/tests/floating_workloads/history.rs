@@ -10,7 +10,7 @@ use super::step::{Change, Step};
 use super::template::Image;
 use super::workload::{App, Strategy};
 use super::world::World;
-use crate::session::returning_owners::manifests::text;
+use crate::session::tests::returning_owners::manifests::text;
 
 /// The cluster is at rest once nothing has changed for so long.
 const REST_SECONDS: u32 = 8;

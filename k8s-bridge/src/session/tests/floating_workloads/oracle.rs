@@ -11,7 +11,7 @@ use super::pool::{PoolName, Subnet};
 use super::step::{Change, Step};
 use super::workload::{App, Workload};
 use super::world::World;
-use crate::session::returning_owners::manifests::text;
+use crate::session::tests::returning_owners::manifests::text;
 
 #[derive(Debug)]
 pub struct Fault {
