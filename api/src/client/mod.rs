@@ -229,6 +229,13 @@ impl Client {
         self.endpoints.iter().map(|endpoint| endpoint.name.as_str())
     }
 
+    /// Makes the next call begin at the endpoint after the one that answered last. A stale read
+    /// succeeds at a replica that is cut off, so only its caller can decide to move on.
+    pub fn prefer_next_endpoint(&self) {
+        let next = (self.preferred.load(Ordering::Relaxed) + 1) % self.endpoints.len();
+        self.preferred.store(next, Ordering::Relaxed);
+    }
+
     /// Proposes commands. A proposal that may have arrived is not retried: the error is
     /// [`ClientError::FateUnknown`].
     pub async fn propose(

@@ -28,9 +28,10 @@ impl Watch {
         }
     }
 
-    /// Waits for the next changes. After a lost connection, the watch resumes at any endpoint. It
-    /// fails only if no endpoint answers within the client's timeout, if the next changes are no
-    /// longer kept, if the cluster was restored, or if the request is not allowed.
+    /// Waits for the next changes. If the connection is lost, or its replica has lost the leader,
+    /// the watch resumes at any endpoint. It fails only if no endpoint answers within the client's
+    /// timeout, if the next changes are no longer kept, if the cluster was restored, or if the
+    /// request is not allowed.
     pub async fn next(&mut self) -> Result<WatchResponse, ClientError> {
         loop {
             let stream = match &mut self.stream {
@@ -52,7 +53,11 @@ impl Watch {
                         Some(
                             error @ (ClientError::TooOld { .. } | ClientError::Invalid { .. }),
                         ) => return Err(error),
-                        _ => tokio::time::sleep(BACKOFF).await,
+                        _ => {
+                            // A replica that is cut off would let the next call wait for its leader.
+                            self.client.prefer_next_endpoint();
+                            tokio::time::sleep(BACKOFF).await;
+                        }
                     }
                 }
             }

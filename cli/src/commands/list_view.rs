@@ -16,6 +16,10 @@ use crate::failure::Failure;
 
 /// The minimum interval between two reads of a watched list.
 const REREAD_INTERVAL: Duration = Duration::from_millis(250);
+/// A watched list with `--stale` leaves a replica that is this stale, as a watch does.
+const STALENESS_MAX: Duration = Duration::from_secs(10);
+/// The pause before such a list is read from the next endpoint.
+const OUTDATED_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The table form of a list's items.
 pub trait ListView: ToJson {
@@ -144,35 +148,58 @@ pub async fn print_and_watch<T: ListView>(
         ..v1::WatchRequest::default()
     });
 
+    let mut was_outdated = false;
     loop {
         match T::REFRESH {
             Some(period) => tokio::time::sleep(period).await,
-            None => await_change(&mut watch, seen).await?,
+            // The change that the last read has missed is still to be shown.
+            None if was_outdated => tokio::time::sleep(OUTDATED_RETRY_INTERVAL).await,
+            None => seen = await_change(&mut watch, seen).await?,
         }
+
         let (header, items) = fetch(client).await?;
-        seen = header.revision;
-        widths = print_changes(arguments.output, &previous, &items, &widths)?;
-        previous = index_by_id(&items);
+        let is_cut_off = is_from_cut_off_replica(options.reading, &header);
+        if is_cut_off && !was_outdated {
+            options.reading.print_staleness(&header);
+        }
+
+        let is_behind = options.reading.stale && header.revision < seen;
+        was_outdated = is_cut_off || is_behind;
+        if was_outdated {
+            client.prefer_next_endpoint();
+        }
+        // The list never goes back in time.
+        if !is_behind {
+            seen = header.revision;
+            widths = print_changes(arguments.output, &previous, &items, &widths)?;
+            previous = index_by_id(&items);
+        }
     }
 }
 
-/// Waits for a change after revision `seen`.
-async fn await_change(watch: &mut Watch, seen: u64) -> Result<(), ClientError> {
+/// A linearizable read fails at such a replica, but a stale one would succeed for ever.
+fn is_from_cut_off_replica(reading: ReadOptions, header: &v1::Header) -> bool {
+    reading.stale
+        && header
+            .stale_by_ms
+            .is_none_or(|millis| Duration::from_millis(millis) >= STALENESS_MAX)
+}
+
+/// Waits for a change after revision `seen`, and returns its revision.
+async fn await_change(watch: &mut Watch, seen: u64) -> Result<u64, ClientError> {
     let again = Instant::now() + REREAD_INTERVAL;
-    while watch
-        .next()
-        .await?
-        .changes
-        .last()
-        .is_none_or(|change| change.revision <= seen)
-    {}
+    let mut revision = seen;
+    while revision <= seen {
+        revision = watch.next().await?.revision;
+    }
+
     // Coalesce changes that follow soon into the same read.
     while Instant::now() < again
         && let Ok(next) = timeout_at(again, watch.next()).await
     {
-        next?;
+        revision = next?.revision;
     }
-    Ok(())
+    Ok(revision)
 }
 
 /// An item's cells without the volatile column, for detecting changes.

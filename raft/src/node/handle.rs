@@ -218,6 +218,11 @@ impl Node {
             .staleness(applied.index(), Instant::now())
     }
 
+    /// The longest time that this replica waits for its leader before it campaigns.
+    pub fn election_timeout(&self) -> Duration {
+        self.replica.config.timings.election_max
+    }
+
     /// Reads the local ledger. No entry is applied while `read` runs, so keep it short.
     pub fn read<T>(&self, read: impl FnOnce(&Ledger) -> T) -> T {
         self.replica.store.read(read)

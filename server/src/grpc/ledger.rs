@@ -594,12 +594,7 @@ impl<R: Replica> Service for LedgerService<R> {
                 allowed,
             )));
         }
-        let feed = Feed::new(
-            self.replica.store(),
-            self.replica.subscribe(),
-            self.stopping.clone(),
-            of,
-        );
+        let feed = Feed::new(self.replica.clone(), self.stopping.clone(), of);
         Ok(Response::new(Box::pin(feed.start(after, permit).await?)))
     }
 }

@@ -66,6 +66,10 @@ impl Replica for Node {
         Node::staleness(self)
     }
 
+    fn election_timeout(&self) -> Duration {
+        Node::election_timeout(self)
+    }
+
     fn cluster(&self) -> Option<ClusterId> {
         Node::cluster(self)
     }

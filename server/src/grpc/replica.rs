@@ -33,6 +33,11 @@ pub trait Replica: Clone + Send + Sync + 'static {
     /// How stale a read without [`read_index`](Replica::read_index) may be, if that is known.
     fn staleness(&self) -> Option<Duration>;
 
+    /// The longest time that a follower waits for its leader before it campaigns.
+    fn election_timeout(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// The Raft cluster's ID; `None` before bootstrap.
     fn cluster(&self) -> Option<ClusterId>;
 

@@ -1,6 +1,7 @@
 //! The change feed of one watch.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures::Stream;
 use holdfast_api::v1;
@@ -11,7 +12,9 @@ use tonic::Status;
 
 use super::filter::matches_subject;
 use super::page::split_into_chunks;
+use super::replica::Replica;
 use super::{disk_reads, status};
+use crate::metrics::STALENESS_MAX;
 use crate::wire::{Subject, change};
 
 /// Changes read per batch.
@@ -19,25 +22,27 @@ const BATCH_CHANGES: usize = 1_000;
 /// Messages buffered for a slow client. No more changes are read until it receives one.
 const BUFFERED_MESSAGES: usize = 4;
 
+/// How many election timeouts a watch outlasts, so that a split vote does not end it.
+const ELECTIONS_MAX: u32 = 4;
+/// The timeout of the read by which a stale replica may still prove that it misses nothing.
+const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The change feed of one watch, with its filter.
-pub struct Feed {
+pub struct Feed<R> {
+    replica: R,
     store: Arc<Store>,
     revision: watch::Receiver<Revision>,
     stopping: watch::Receiver<bool>,
     subjects: Vec<Subject>,
 }
 
-impl Feed {
+impl<R: Replica> Feed<R> {
     /// A feed of the changes that concern one of the subjects, or of all if there is none.
-    pub fn new(
-        store: Arc<Store>,
-        revision: watch::Receiver<Revision>,
-        stopping: watch::Receiver<bool>,
-        subjects: Vec<Subject>,
-    ) -> Feed {
+    pub fn new(replica: R, stopping: watch::Receiver<bool>, subjects: Vec<Subject>) -> Feed<R> {
         Feed {
-            store,
-            revision,
+            store: replica.store(),
+            revision: replica.subscribe(),
+            replica,
             stopping,
             subjects,
         }
@@ -49,7 +54,7 @@ impl Feed {
         self,
         after: Revision,
         permit: OwnedSemaphorePermit,
-    ) -> Result<impl Stream<Item = Result<v1::WatchResponse, Status>> + use<>, Status> {
+    ) -> Result<impl Stream<Item = Result<v1::WatchResponse, Status>> + use<R>, Status> {
         let first = self.read_changes(after).await?;
         let (sender, receiver) = mpsc::channel(BUFFERED_MESSAGES);
         tokio::spawn(async move {
@@ -88,6 +93,9 @@ impl Feed {
                         if more.is_err() {
                             return Err(status::unavailable("this replica has stopped", None));
                         }
+                    }
+                    why = wait_until_cut_off(&self.replica) => {
+                        return Err(status::unavailable(&why, None));
                     }
                 }
             }
@@ -135,5 +143,34 @@ impl Feed {
             store.changes(after, BATCH_CHANGES)
         })
         .await
+    }
+}
+
+/// Returns once the replica may have missed changes for longer than an election takes, and says so.
+/// Without this, the client could not tell a replica that is cut off from an idle cluster.
+async fn wait_until_cut_off(replica: &impl Replica) -> String {
+    let limit = STALENESS_MAX.max(replica.election_timeout() * ELECTIONS_MAX);
+
+    // The caller has just made a linearizable read, or got a change.
+    let mut pause = limit;
+    loop {
+        tokio::time::sleep(pause).await;
+
+        if let Some(staleness) = replica.staleness()
+            && staleness < limit
+        {
+            pause = limit.saturating_sub(staleness);
+            continue;
+        }
+
+        // Heartbeats may merely be slow. A read also succeeds then.
+        let deadline = Instant::now() + READ_INDEX_TIMEOUT;
+        if replica.read_index(deadline).await.is_err() {
+            return format!(
+                "this replica has not been in sync with a leader for {} s: resume the watch at another",
+                limit.as_secs()
+            );
+        }
+        pause = limit;
     }
 }

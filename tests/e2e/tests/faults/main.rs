@@ -31,3 +31,4 @@ mod proxy;
 mod reads;
 mod rotation;
 mod unreachable;
+mod watches;
