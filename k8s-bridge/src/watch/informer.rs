@@ -125,7 +125,7 @@ impl Informer {
                 }
                 // The watcher retries with backoff.
                 Err(error) => {
-                    let why = format_watch_error(&error);
+                    let why = format_watch_error::<T>(&error);
                     warn!(
                         kind = T::KIND.name(),
                         error = why,
@@ -272,8 +272,22 @@ impl Informer {
     }
 }
 
-fn format_watch_error(error: &watcher::Error) -> String {
+fn format_watch_error<T: Watchable>(error: &watcher::Error) -> String {
     match error {
+        // Only the collection of a custom kind can be missing.
+        watcher::Error::InitialListFailed(kube::Error::Api(status))
+        | watcher::Error::WatchStartFailed(kube::Error::Api(status))
+        | watcher::Error::WatchFailed(kube::Error::Api(status))
+        | watcher::Error::WatchError(status)
+            if status.code == 404
+                && let Some((group, _)) = T::KIND.api_version().split_once('/')
+                && group.contains('.') =>
+        {
+            format!(
+                "the CRD {}.{group} is not installed; apply deploy/crds, or Antrea's CRDs in antrea mode",
+                T::PLURAL
+            )
+        }
         watcher::Error::InitialListFailed(error)
         | watcher::Error::WatchStartFailed(error)
         | watcher::Error::WatchFailed(error) => cause(error),
@@ -301,7 +315,7 @@ fn namespace_annotations(live: Option<&Live>) -> Option<&BTreeMap<Name, Name>> {
 #[cfg(test)]
 mod tests {
     use holdfast_fake_api::Api;
-    use holdfast_k8s_client::Pods;
+    use holdfast_k8s_client::{Egresses, Pods};
     use serde_json::json;
 
     use super::*;
@@ -340,6 +354,22 @@ mod tests {
             .clone()
             .expect("it is down");
         assert!(down.ends_with("no response within 30 s"), "{down}");
+    }
+
+    #[test]
+    fn a_deleted_crd_is_named() {
+        let status = kube::core::Status {
+            code: 404,
+            ..kube::core::Status::default()
+        };
+        let error = watcher::Error::WatchStartFailed(kube::Error::Api(status.boxed()));
+
+        let why = format_watch_error::<Egresses>(&error);
+        assert!(
+            why.starts_with("the CRD egresses.crd.antrea.io is not installed"),
+            "{why}"
+        );
+        assert!(format_watch_error::<Pods>(&error).starts_with("404"));
     }
 
     #[tokio::test]
