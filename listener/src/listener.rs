@@ -92,7 +92,7 @@ impl<L: Accept> Listener<L> {
                 }
                 Ok(Err(error)) => {
                     if self.failure.should_log() {
-                        tracing::warn!(%error, "failed to accept a connection; retrying");
+                        tracing::warn!(%error, will_retry = true, "failed to accept a connection; retrying");
                     }
                     sleep(ACCEPT_RETRY_DELAY).await;
                 }

@@ -29,6 +29,7 @@ mod error;
 pub mod grpc;
 pub mod kubeconfig;
 mod log_level;
+mod log_repeats;
 pub mod logging;
 mod metrics;
 pub mod path;

@@ -7,8 +7,11 @@ use clap::ValueEnum;
 use holdfast_api::escape;
 use holdfast_statemachine::store::{Operation, Operations};
 use serde::Deserialize;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::error::Error;
+use crate::log_repeats::RepeatFilter;
 
 static OPERATIONS: OnceLock<Operations> = OnceLock::new();
 
@@ -29,9 +32,16 @@ pub fn start(format: Format, level: &str) -> Result<(), Error> {
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(|| EscapingStderr);
+
+    let repeats = RepeatFilter::default();
     let started = match format {
-        Format::Text => lines.with_ansi(false).try_init(),
-        Format::Json => lines.json().flatten_event(true).try_init(),
+        Format::Text => lines.with_ansi(false).finish().with(repeats).try_init(),
+        Format::Json => lines
+            .json()
+            .flatten_event(true)
+            .finish()
+            .with(repeats)
+            .try_init(),
     };
     started.map_err(|error| Error::Replica(error.to_string()))
 }

@@ -118,7 +118,7 @@ impl SecurityConfig {
             }
             Ok(false) => {}
             Err(error) => {
-                error!(%error, "cannot load the new TLS certificates; the previous ones stay in use");
+                error!(%error, will_retry = true, "cannot load the new TLS certificates; the previous ones stay in use");
             }
         }
         match self.read_bindings() {
@@ -134,7 +134,7 @@ impl SecurityConfig {
                 }
             }
             Err(error) => {
-                error!(%error, "cannot load the new roles file; the previous roles stay in effect");
+                error!(%error, will_retry = true, "cannot load the new roles file; the previous roles stay in effect");
             }
         }
     }

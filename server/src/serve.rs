@@ -331,7 +331,9 @@ async fn seed_settings(node: Node, seed: Seed) {
                 .await
             {
                 Ok(_) => return,
-                Err(failed) => warn!(%failed, "failed to apply the initial settings; retrying"),
+                Err(failed) => {
+                    warn!(%failed, will_retry = true, "failed to apply the initial settings; retrying")
+                }
             }
         }
 

@@ -1,5 +1,10 @@
 //! What a replica must log, and what it must never log.
 
+use std::io::{BufRead, BufReader, Write};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
 use holdfast_test_support::{Process, command, free_addresses, run};
 
 #[test]
@@ -73,4 +78,54 @@ fn plain_text_beyond_loopback_needs_a_flag_and_is_warned_of() {
     );
     Process::start(serve.arg("--plaintext"))
         .line(|line| line.contains("WARN") && line.contains("TLS is off"));
+}
+
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn a_failure_that_is_retried_is_logged_once() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let api_server = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("http://{}", api_server.local_addr().expect("it is bound"));
+    let kubeconfig = directory.path().join("kubeconfig");
+    let text = format!(
+        "{{current-context: a, contexts: [{{name: a, context: {{cluster: a}}}}], \
+         clusters: [{{name: a, cluster: {{server: '{url}'}}}}]}}"
+    );
+    std::fs::write(&kubeconfig, text).expect("writes");
+
+    let mut serve = command();
+    serve
+        .args(["serve", "--name=a", "--kubernetes=standalone", "--listen"])
+        .args(free_addresses(1))
+        .arg("--data-dir")
+        .arg(directory.path().join("data"))
+        .env("KUBECONFIG", kubeconfig);
+    let mut replica = Process::start(&mut serve);
+
+    // The fourth attempt to create the Lease proves that three have failed.
+    let (lease_requests, received) = mpsc::channel();
+    thread::spawn(move || {
+        for mut stream in api_server.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            drop(stream.write_all(b"HTTP/1.1 404 Not Found\r\nconnection: close\r\n\r\n"));
+            let head = head.concat();
+            let creates_lease = head.starts_with("POST") && head.contains("/leases");
+            if creates_lease && lease_requests.send(()).is_err() {
+                return;
+            }
+        }
+    });
+    for _ in 0..4 {
+        let request = received.recv_timeout(Duration::from_mins(1));
+        assert!(request.is_ok(), "{:#?}", replica.output());
+    }
+
+    replica.kill();
+    replica.end();
+    let lines = replica.seen().iter();
+    let count = lines
+        .filter(|line| line.contains("failed to acquire the Lease"))
+        .count();
+    assert_eq!(count, 1, "{:#?}", replica.seen());
 }

@@ -58,7 +58,7 @@ pub async fn record_foreign_entries(
         // The next leader reads the list again.
         Err(Unproposed::NotLeader) => Next::At(Instant::now() + RETRY_DELAY),
         Err(Unproposed::Again(why) | Unproposed::TooLarge(why)) => {
-            warn!(%pool, why, "failed to record IPPool status entries from other writers; retrying");
+            warn!(%pool, why, will_retry = true, "failed to record IPPool status entries from other writers; retrying");
             report.failed(&why);
             Next::At(Instant::now() + RETRY_DELAY)
         }

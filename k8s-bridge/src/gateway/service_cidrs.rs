@@ -19,7 +19,7 @@ pub fn poll_service_cidrs(client: Client) -> impl Stream<Item = Option<Vec<IpNet
         let networks = list_service_cidrs(client.clone())
             .await
             .unwrap_or_else(|error| {
-                warn!(%error, "failed to list ServiceCIDRs; the Egress gateway keeps using the last known ones");
+                warn!(%error, will_retry = true, "failed to list ServiceCIDRs; the Egress gateway keeps using the last known ones");
                 None
             });
         Some((networks, (client, POLL_INTERVAL)))

@@ -279,7 +279,7 @@ impl<M: Default> Pass<M> {
             Failure::Refused(after, why) | Failure::Unavailable(after, why) => {
                 // The write may have been applied although it got no response.
                 self.state.written = None;
-                warn!(object = %self.key, why, "failed to update the object; retrying with backoff");
+                warn!(object = %self.key, why, will_retry = true, "failed to update the object; retrying with backoff");
                 self.context.feedback.report.object_failed(&self.key, &why);
                 Next::At(self.state.record_failure(Instant::now(), after))
             }

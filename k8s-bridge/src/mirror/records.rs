@@ -211,7 +211,7 @@ impl RecordWriter {
                     Ok(Some(delay)) => queue.add_after(key, delay),
                     Err(Failure::Conflict) => queue.retry(key),
                     Err(Failure::Refused(_, why) | Failure::Unavailable(_, why)) => {
-                        warn!(object = %key, why, "failed to record the object's IPs; retrying with backoff");
+                        warn!(object = %key, why, will_retry = true, "failed to record the object's IPs; retrying with backoff");
                         self.feedback
                             .report
                             .failed(&format_args!("{RECORD} of {key}: {why}"));

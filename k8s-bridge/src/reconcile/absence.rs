@@ -170,7 +170,7 @@ impl Reconciler {
             Ok(found) => found,
             Err(error) => {
                 // A failed request does not prove that the object is gone.
-                warn!(object = %key, error, "failed to confirm that the object was deleted; retrying");
+                warn!(object = %key, error, will_retry = true, "failed to confirm that the object was deleted; retrying");
                 self.feedback.report.failed(&format_args!("{key}: {error}"));
                 self.queues.reconcile.retry(key);
                 return None;
@@ -331,7 +331,7 @@ impl Reconciler {
             .await;
         for why in unknown.values() {
             let object = Key::of(object);
-            warn!(%object, why, "failed to check whether Pods still use the object's addresses; retrying");
+            warn!(%object, why, will_retry = true, "failed to check whether Pods still use the object's addresses; retrying");
             self.feedback.report.failed(why);
         }
         unknown.is_empty()

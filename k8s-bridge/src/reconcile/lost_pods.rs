@@ -109,6 +109,7 @@ impl Reconciler {
                     warn!(
                         why,
                         pods = entry.len(),
+                        will_retry = true,
                         "failed to record deleted Pods that may still be running; retrying"
                     );
                     self.feedback.report.failed(&why);

@@ -214,7 +214,7 @@ impl Reconciler {
         let why = format!(
             "cannot release {address}: {user} still uses it, although it is reserved for another ordinal"
         );
-        warn!(object = %key, why, "address still in use; retrying");
+        warn!(object = %key, why, will_retry = true, "address still in use; retrying");
         self.feedback.report.failed(&format_args!("{key}: {why}"));
         self.queues.reconcile.retry(key);
     }

@@ -199,6 +199,7 @@ impl Reconciler {
                     warn!(
                         why,
                         objects = entry.len(),
+                        will_retry = true,
                         "Raft proposal failed; retrying with backoff"
                     );
                     self.feedback.report.failed(&why);

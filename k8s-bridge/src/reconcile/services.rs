@@ -139,7 +139,7 @@ impl Services {
                 // The watcher lists again.
                 Err(watcher::Error::WatchError(status)) if status.code == 410 => false,
                 Err(error) => {
-                    warn!(%error, "failed to watch Services; retrying with backoff");
+                    warn!(%error, will_retry = true, "failed to watch Services; retrying with backoff");
                     self.report.failed(&format_args!("Services: {error}"));
                     false
                 }
@@ -237,6 +237,7 @@ impl Services {
                 Err(error) => {
                     warn!(
                         error = error.to_string(),
+                        will_retry = true,
                         "failed to list Services; retrying"
                     );
                     self.report.failed(&format_args!("Services: {error}"));

@@ -62,7 +62,7 @@ impl Reconciler {
         let closed = self.pod_checks.finish_check(check, &unknown);
         self.queues.reconcile.add_all(closed.succeeded);
         for (key, why) in closed.failed {
-            warn!(object = %key, why, "failed to check whether Pods still use the object's addresses; retrying");
+            warn!(object = %key, why, will_retry = true, "failed to check whether Pods still use the object's addresses; retrying");
             self.feedback.report.failed(&why);
             self.queues.reconcile.retry(key);
         }

@@ -117,7 +117,11 @@ impl Adoption {
         self.reconcile_pools_and_nodes(reconciler).await?;
         let mut failures = 0;
         while is_restored && let Some(why) = self.activate_claimed_ranges(services).await? {
-            warn!(why, "import of existing allocations is blocked");
+            warn!(
+                why,
+                will_retry = true,
+                "import of existing allocations is blocked"
+            );
             self.feedback.report.failed(&why);
             sleep(pause(failures)).await;
             failures += 1;

@@ -88,6 +88,7 @@ async fn reopen_adoption(ledger: &AnyLedger, term: u64, report: &Report) {
         .is_ok_and(|changes| !changes.is_empty())
     {
         warn!(
+            will_retry = true,
             "another Raft cluster has been in charge; allocation stops until its allocations are imported"
         );
         if let Err(error) = ledger.propose(vec![command.clone()]).await {
@@ -138,7 +139,11 @@ async fn acquire_lease(lease: &GroupLease, report: &Report) -> Result<(), Unfit>
         match lease.take().await {
             Ok(taken) => return taken.map_err(|holder| Unfit::OtherGroup { holder }),
             Err(error) => {
-                warn!(error, "failed to acquire the Lease; retrying");
+                warn!(
+                    error,
+                    will_retry = true,
+                    "failed to acquire the Lease; retrying"
+                );
                 report.failed(&error);
             }
         }
@@ -185,8 +190,13 @@ impl Warning {
         {
             return;
         }
-        self.last = Some((cause, Instant::now()));
-        warn!(why = %unfit, "Kubernetes reconciliation is paused until the cluster meets the mode's prerequisites");
+
+        // Unlike the Event, a line of the log does not expire.
+        let previous = self.last.replace((cause, Instant::now()));
+        if previous.is_none_or(|(last, _)| last != cause) {
+            warn!(why = %unfit, "Kubernetes reconciliation is paused until the cluster meets the mode's prerequisites");
+        }
+
         let about = Key::cluster(Kind::Namespace, self.namespace.as_str().into());
         self.recorder.record(Event::new(
             about,

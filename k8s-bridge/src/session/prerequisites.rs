@@ -97,6 +97,7 @@ pub async fn check(client: &Client, mode: Mode, report: &Report) -> Result<(), U
             Err(error) => {
                 warn!(
                     error = error.to_string(),
+                    will_retry = true,
                     "failed to check the mode's prerequisites; retrying"
                 );
                 report.failed(&error);

@@ -129,6 +129,7 @@ impl Informer {
                     warn!(
                         kind = T::KIND.name(),
                         error = why,
+                        will_retry = true,
                         "watch failed; retrying with backoff"
                     );
                     self.report

@@ -20,7 +20,7 @@ use super::peers::Peers;
 use super::session::{Input, Output, Session};
 use super::state::State;
 use super::status::DataPlaneStatus;
-use super::streams::Leader;
+use super::streams::{Leader, StreamError};
 
 /// After this time, an update of the data plane counts as hung.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -73,7 +73,7 @@ impl Runtime {
                 order = order => match order {
                     Ok((order, extension)) => Input::Order(Box::new(order), extension),
                     Err(error) => {
-                        self.drop_stream(&mut leader, error.to_string());
+                        self.drop_stream(&mut leader, &error);
                         Input::StreamEnded
                     }
                 },
@@ -121,9 +121,7 @@ impl Runtime {
                 }
                 self.failpoints.stop_if_set("sent");
             }
-            Output::StreamTimedOut => {
-                self.drop_stream(leader, "the leader is not responding".to_owned());
-            }
+            Output::StreamTimedOut => self.drop_stream(leader, &StreamError::TimedOut),
             Output::Peer(node, message) => self.peers.send(&node, &message),
             Output::Commit(transaction) => drop(self.to_writer.send(transaction)),
             Output::DataPlane(event) => drop(self.to_plane.send(event)),
@@ -157,11 +155,17 @@ impl Runtime {
         ControlFlow::Continue(())
     }
 
-    fn drop_stream(&self, leader: &mut Option<Leader>, why: String) {
+    fn drop_stream(&self, leader: &mut Option<Leader>, error: &StreamError) {
+        let why = error.to_string();
         let mut readings = self.state.readings();
-        if readings.refusal.as_ref() != Some(&why) {
+
+        // Each rollout of the replicas changes the leader. If none follows, the lease warns.
+        if error.is_orderly() {
+            info!(why, "the leader has ended the stream");
+        } else if readings.refusal.as_ref() != Some(&why) {
             warn!(why, "lost the stream to the leader");
         }
+
         *leader = None;
         readings.refusal = Some(why);
     }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_api::pace::reconnect_pause;
+use holdfast_api::v1::failure::Reason;
 use holdfast_api::v1::{
     AgentMessage, LeaderMessage, NodeOrder, NodeReport, OrderExtension, ReportExtension, Welcome,
 };
@@ -48,6 +49,21 @@ pub enum StreamError {
     Receive(#[from] Status),
     #[error("the leader closed the stream")]
     Closed,
+    #[error("the leader is not responding")]
+    TimedOut,
+}
+
+impl StreamError {
+    /// Whether the replica has ended the stream itself, because it stops or no longer leads.
+    pub fn is_orderly(&self) -> bool {
+        match self {
+            StreamError::Closed => true,
+            StreamError::Receive(status) => {
+                matches!(holdfast_api::failure(status), Some(Reason::NoLeader(_)))
+            }
+            StreamError::Send | StreamError::TimedOut => false,
+        }
+    }
 }
 
 /// The stream to the replica that reports being the leader. Dropping it opens a new one, on a new
@@ -117,6 +133,8 @@ async fn maintain_stream(
     state: Arc<State>,
 ) {
     let mut failing_since = None;
+    // Replicas may refuse for different reasons, which would alternate in the shared readings.
+    let mut last_refusal = None;
     loop {
         let (in_use, dropped) = oneshot::channel();
         let mut pause = Duration::ZERO;
@@ -124,6 +142,7 @@ async fn maintain_stream(
         let began = Instant::now();
         match open_stream(&replica, &controller, in_use, &accepted).await {
             Ok(leader) => {
+                last_refusal = None;
                 accepted.fetch_add(1, Ordering::Relaxed);
                 drop(leaders.send(leader).await);
                 dropped.await.ok();
@@ -137,7 +156,10 @@ async fn maintain_stream(
                 ) => {}
             Err(status) => {
                 let why = status.message();
-                if state.readings().refusal.replace(why.to_owned()).as_deref() != Some(why) {
+                let of_any_replica = state.readings().refusal.replace(why.to_owned());
+                let of_this_replica = last_refusal.replace(why.to_owned());
+                if of_any_replica.as_deref() != Some(why) && of_this_replica.as_deref() != Some(why)
+                {
                     warn!(why, "a replica refused the session");
                 }
                 pause = REFUSAL_BACKOFF;

@@ -82,7 +82,11 @@ impl JournalSync {
                 match &trouble {
                     None => info!("ready"),
                     Some(why) if is_outage => {
-                        warn!(why, "lost contact with the controller; staying ready");
+                        warn!(
+                            why,
+                            will_retry = true,
+                            "lost contact with the controller; staying ready"
+                        );
                     }
                     Some(why) => warn!(why, "not ready"),
                 }

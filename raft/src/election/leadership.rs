@@ -172,6 +172,7 @@ impl Leadership {
                 && now >= since + self.choose_step_down_timeout(term)
             {
                 tracing::warn!(
+                    will_retry = true,
                     "the leader has no quorum; pausing heartbeats so that another replica can be elected"
                 );
                 self.lease

@@ -159,7 +159,7 @@ impl VersionUpgrader {
                 if let Some(Err(error)) =
                     proposed.outcomes.iter().find(|outcome| outcome.is_err()) =>
             {
-                tracing::warn!(rules = to, %error, "a command of the version upgrade was rejected");
+                tracing::warn!(rules = to, %error, will_retry = true, "a command of the version upgrade was rejected");
             }
             Ok(_) => {
                 tracing::info!(
@@ -168,7 +168,9 @@ impl VersionUpgrader {
                     "raised the cluster version: all members support it"
                 );
             }
-            Err(error) => tracing::warn!(rules = to, %error, "failed to raise the cluster version"),
+            Err(error) => {
+                tracing::warn!(rules = to, %error, will_retry = true, "failed to raise the cluster version")
+            }
         }
     }
 }

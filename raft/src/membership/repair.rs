@@ -62,7 +62,9 @@ pub(crate) async fn repair_members(
             info!(member = name, "replaced a member");
             round.replaced = Some((name, successor));
         }
-        Err(error) => warn!(member = name, %error, "failed to replace a member; retrying later"),
+        Err(error) => {
+            warn!(member = name, %error, will_retry = true, "failed to replace a member; retrying later")
+        }
     }
     round
 }

@@ -14,6 +14,7 @@
 
 mod join_client;
 pub(crate) mod members;
+mod outages;
 mod peers;
 pub(crate) mod refusal;
 mod transport;

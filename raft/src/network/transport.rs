@@ -7,7 +7,6 @@
 
 use std::future::Future;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -29,6 +28,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
+use super::outages::{Outages, Stage};
 use super::peers::Peers;
 use super::wire;
 use crate::fitness::FitnessMonitor;
@@ -73,6 +73,8 @@ pub(crate) struct Network {
     pub(crate) telemetry: Arc<Telemetry>,
     /// Records the peers' vitals.
     pub(crate) fitness: Arc<FitnessMonitor>,
+    /// All clients share it, because openraft makes new ones for each read index.
+    pub(crate) outages: Arc<Outages>,
 }
 
 impl Network {
@@ -81,7 +83,6 @@ impl Network {
             network: self.clone(),
             address: member.address.clone(),
             target,
-            is_reachable: Arc::new(AtomicBool::new(true)),
             round_trip: self.telemetry.metrics.round_trip_histogram(&member.name),
         }
     }
@@ -132,8 +133,6 @@ struct Peer {
     network: Network,
     address: String,
     target: NodeId,
-    /// Whether the last append got a response.
-    is_reachable: Arc<AtomicBool>,
     round_trip: Histogram,
 }
 
@@ -324,7 +323,7 @@ impl Peer {
         let mut client = client.map_err(|status| self.to_rpc_error(&status))?;
         let response = client.append(request).await;
         if kind != AppendKind::KeepAlive {
-            self.log_reachability_change(response.as_ref().err());
+            self.log_reachability_change(term, response.as_ref().err());
         }
 
         let response = response
@@ -348,19 +347,25 @@ impl Peer {
 
     /// openraft logs every failed append as an error. This logs only when a peer becomes
     /// unreachable or reachable.
-    fn log_reachability_change(&self, failure: Option<&Status>) {
-        let answers = failure.is_none();
-        if self.is_reachable.swap(answers, Ordering::Relaxed) == answers {
+    fn log_reachability_change(&self, term: u64, failure: Option<&Status>) {
+        let outages = &self.network.outages;
+        let address = &self.address;
+        let Some(status) = failure else {
+            if outages.record_response(self.target) {
+                tracing::info!(address, "a member is reachable again");
+            }
             return;
-        }
-        if let Some(status) = failure {
-            tracing::warn!(
-                address = self.address,
-                why = status.message(),
-                "a member is unreachable"
-            );
-        } else {
-            tracing::info!(address = self.address, "a member is reachable again");
+        };
+
+        let why = status.message();
+        match outages.record_failure(self.target, term, Instant::now()) {
+            Some(Stage::Begun) => tracing::info!(address, why, "a member is unreachable"),
+            Some(Stage::Lasting) => tracing::warn!(
+                address,
+                why,
+                "a member is unreachable for longer than a restart takes"
+            ),
+            None => {}
         }
     }
 
@@ -497,7 +502,7 @@ fn stream_snapshot_parts(
                 (file, name),
             )),
             Err(error) => {
-                tracing::error!(file = %name.path.display(), %error, "cannot read a snapshot");
+                tracing::error!(file = %name.path.display(), %error, will_retry = true, "cannot read a snapshot");
                 None
             }
         }

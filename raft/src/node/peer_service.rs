@@ -290,7 +290,9 @@ impl pb::peer_server::Peer for PeerService {
         let file = replica.snapshots.new_part_file();
         let part = PartFile(file.path.clone());
         let received = Self::receive_snapshot(&replica, &head, &mut parts, &file).await;
-        let meta = received.inspect_err(|status| tracing::warn!(%status, "refusing a snapshot"))?;
+        let meta = received.inspect_err(
+            |status| tracing::warn!(%status, will_retry = true, "refusing a snapshot"),
+        )?;
         // The snapshot gets its final name before openraft is given it, because openraft purges the
         // log before it has installed the snapshot (see `StateMachine::install_snapshot`). Keeping
         // it is right even if its leader is deposed: it holds committed entries only.

@@ -54,6 +54,7 @@ impl Replica {
             peers: self.peers.clone(),
             node: self.node_id(),
             lease: Arc::default(),
+            outages: Arc::default(),
             fitness: self.fitness.clone(),
             transfers: self.transfers.clone(),
             unsynced: self.log.unsynced(),

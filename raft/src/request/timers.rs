@@ -97,7 +97,7 @@ impl Timers {
         }
         let deadline = Instant::now() + self.timings.election_max;
         if let Err(error) = self.group_commit.propose(Arc::default(), 0, deadline).await {
-            tracing::warn!(%error, "failed to apply expired deadlines; retrying");
+            tracing::warn!(%error, will_retry = true, "failed to apply expired deadlines; retrying");
         }
     }
 }

@@ -91,7 +91,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             .map_err(|error| Error::Store(error.to_string()))
             .flatten();
         let (meta, file) = built.unwrap_or_else(|error| {
-            tracing::error!(%error, "failed to take a snapshot; keeping the previous one");
+            tracing::error!(%error, will_retry = true, "failed to take a snapshot; keeping the previous one");
             self.telemetry.metrics.snapshots_failed.inc();
             self.newest_installed()
         });

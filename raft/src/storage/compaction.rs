@@ -53,7 +53,7 @@ impl Compaction {
             match outcome.map_err(CompactionError::from).flatten() {
                 Ok(measured) => due_percent = measured.unwrap_or(due_percent),
                 Err(error) => {
-                    tracing::warn!(%error, "cannot compact the ledger store; retrying later");
+                    tracing::warn!(%error, will_retry = true, "cannot compact the ledger store; retrying later");
                     self.failures.inc();
                     tokio::time::sleep(RETRY_DELAY).await;
                 }

@@ -60,7 +60,7 @@ impl Archiver {
         let mut leads = self.node.leadership();
         while leads.wait_for(Option::is_some).await.is_ok() {
             let pause = if let Err(error) = self.sync_during_term().await {
-                warn!(%error, "the archive is behind; retrying");
+                warn!(%error, will_retry = true, "the archive is behind; retrying");
                 self.progress.record_failure();
                 RETRY_INTERVAL
             } else {

@@ -44,6 +44,7 @@ pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
             "paths::no_frame_leaves_without_a_lease",
             "ports::no_pod_receives_the_traffic_of_another",
             "restore::an_old_backup",
+            "rollouts::a_healthy_cluster_logs_no_warning",
             "traffic::connections::all_survive_a_drain",
             "traffic::sources::every_pod_leaves_by_every_node",
             "untidy::every_ip_passes",

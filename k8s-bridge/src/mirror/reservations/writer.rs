@@ -71,7 +71,7 @@ impl Reservations {
 
     fn retry_failed_write(&self, key: Key, failure: Failure) {
         if let Failure::Unavailable(after, why) | Failure::Refused(after, why) = failure {
-            warn!(reservation = %key, why, "failed to write a Reservation; retrying with backoff");
+            warn!(reservation = %key, why, will_retry = true, "failed to write a Reservation; retrying with backoff");
             self.feedback
                 .report
                 .failed(&format_args!("Reservation of {key}: {why}"));

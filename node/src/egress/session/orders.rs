@@ -59,7 +59,7 @@ impl Session {
             .take()
             .map(|config| self.witness.configure(config))
         {
-            warn!(%error, "cannot save the new witnesses; the previous ones stay in effect");
+            warn!(%error, will_retry = true, "cannot save the new witnesses; the previous ones stay in effect");
         }
         self.is_heartbeat_due = take(&mut order.report_now);
 
@@ -119,7 +119,7 @@ impl Session {
                     .map_or(0, |(count, _)| count)
                     .saturating_add(1);
                 if count <= COMMIT_FAILURES_MAX {
-                    warn!(%error, "failed to program the fence");
+                    warn!(%error, will_retry = true, "failed to program the fence");
                 }
                 self.commit_failures = Some((count, error.to_string()));
             }

@@ -41,7 +41,7 @@ impl DiskReserve {
             let made = std::fs::write(&self.0, vec![0; Self::BYTES])
                 .and_then(|()| File::open(&self.0)?.sync_all());
             if let Err(error) = made {
-                tracing::warn!(file = %self.0.display(), %error, "cannot write the disk reserve");
+                tracing::warn!(file = %self.0.display(), %error, will_retry = true, "cannot write the disk reserve");
                 self.remove();
             }
         }

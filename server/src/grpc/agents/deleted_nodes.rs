@@ -65,7 +65,7 @@ pub async fn remove_silent_agents(node: Node, last_seen: Arc<LastSeen>) {
                     info!(node = %name, "the agent of a deleted Node is silent; ending its attachments");
                 }
                 Err(error) => {
-                    warn!(node = %name, %error, "failed to remove the agent of a deleted Node; retrying");
+                    warn!(node = %name, %error, will_retry = true, "failed to remove the agent of a deleted Node; retrying");
                 }
             }
         }

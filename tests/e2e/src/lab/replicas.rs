@@ -71,6 +71,15 @@ impl Replicas {
         self.group.kill(at);
     }
 
+    /// Stops one as a kubelet does.
+    #[track_caller]
+    pub fn terminate(&mut self, at: usize) {
+        let mut process = self.group.replicas[at].take().expect("it runs");
+        process.terminate();
+        assert_eq!(process.end(), 0, "the exit code of replica {at}");
+        self.logs[at].extend_from_slice(process.output());
+    }
+
     pub fn kill_all(&mut self) {
         self.group.replicas.iter().flatten().for_each(Process::kill);
         for at in 0..3 {

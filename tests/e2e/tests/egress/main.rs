@@ -38,6 +38,7 @@ mod paths;
 mod pod_ranges;
 mod ports;
 mod restore;
+mod rollouts;
 mod routers;
 mod scale;
 mod scopes;
@@ -197,6 +198,7 @@ const FLOATING: &[Case<Lab>] = &[
     case!(floating::maintenance_loses_no_packet_and_a_crash_no_connection),
     case!(floating::a_partition_and_a_forced_deletion_move_it_without_an_operator),
     case!(floating::an_agents_start_keeps_its_nodes_connections),
+    case!(rollouts::a_healthy_cluster_logs_no_warning),
     case!(long_lease::a_crash_and_a_slow_restart_lose_no_packet_while_egress_ips_fail_over),
     case!(long_lease::the_options_shorten_it),
     case!(long_lease::without_an_agent_the_next_pod_gets_nothing),

@@ -22,6 +22,7 @@ mod hung_disk;
 mod kill;
 mod linearizability;
 mod load;
+mod logs;
 mod lost_majority;
 mod members;
 mod memory;
