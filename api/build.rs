@@ -26,6 +26,8 @@ const EXTENSIBLE: &[&str] = &[
     "v1.PutFloatingPod",
     "v1.ReportExtension",
     "v1.ScopedFaults",
+    "v1.StatusDetailsRequest",
+    "v1.StatusDetailsResponse",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -31,7 +31,8 @@ impl TimeNote {
         }
     }
 
-    pub(crate) fn from_commands(commands: &[Command]) -> Option<TimeNote> {
+    /// The note that an entry with these commands is, if it is one.
+    pub fn from_commands(commands: &[Command]) -> Option<TimeNote> {
         let mut notes = [TimeNote::InDoubt, TimeNote::Confirmed].into_iter();
         notes.find(|note| commands == [note.to_command()])
     }

@@ -32,6 +32,7 @@ pub use watch::Watch;
 use crate::v1;
 use crate::v1::agent_client::AgentClient;
 use crate::v1::cluster_client::ClusterClient;
+use crate::v1::cluster_extension_client::ClusterExtensionClient;
 use crate::v1::failure::Reason;
 use crate::v1::gateway_client::GatewayClient;
 use crate::v1::ledger_client::LedgerClient;
@@ -573,6 +574,8 @@ calls! {
     /// The status of the first replica that answers. To ask a certain replica, create a client with
     /// only its endpoint.
     status(StatusRequest) -> StatusResponse, cluster, Never;
+    /// What the status lacks, from the first replica that answers. Releases before 0.7.0 fail it.
+    status_details(StatusDetailsRequest) -> StatusDetailsResponse, cluster_extension, Never;
     /// Lists the members.
     member_list(MemberListRequest) -> MemberListResponse, cluster, Read;
     /// Adds an empty replica as a learner.
@@ -630,6 +633,10 @@ fn ledger(channel: Channel) -> LedgerClient<Channel> {
 
 fn ledger_extension(channel: Channel) -> LedgerExtensionClient<Channel> {
     LedgerExtensionClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
+}
+
+fn cluster_extension(channel: Channel) -> ClusterExtensionClient<Channel> {
+    ClusterExtensionClient::new(channel)
 }
 
 fn agent(channel: Channel) -> AgentClient<Channel> {

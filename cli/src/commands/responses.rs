@@ -23,6 +23,8 @@ pub struct Responses<T> {
     pub group: Option<Json>,
     /// The floating IPs that do not work, for the JSON and YAML output of `status`.
     pub failing_floating_ips: Option<Vec<Json>>,
+    /// Whether the ledger's time may lag, for `status`. `None` if no replica has said.
+    pub time_in_doubt: Option<bool>,
     clients: BTreeMap<String, Client>,
 }
 
@@ -103,6 +105,7 @@ impl<T: Message + Name> Responses<T> {
                 unreachable,
                 group: None,
                 failing_floating_ips: None,
+                time_in_doubt: None,
                 clients: clients.into_iter().collect(),
             }),
         }
@@ -138,6 +141,8 @@ impl<T: Message + Name> Responses<T> {
             group: Option<&'a Json>,
             #[serde(skip_serializing_if = "Option::is_none")]
             failing_floating_ips: Option<&'a [Json]>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            time_in_doubt: Option<bool>,
         }
 
         if !arguments.is_table_output() {
@@ -154,6 +159,7 @@ impl<T: Message + Name> Responses<T> {
                 unreachable: &self.unreachable,
                 group: self.group.as_ref(),
                 failing_floating_ips: self.failing_floating_ips.as_deref(),
+                time_in_doubt: self.time_in_doubt,
             };
             return output::print_value(arguments.output, &whole);
         }

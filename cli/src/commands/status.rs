@@ -58,6 +58,7 @@ pub async fn run(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Fa
         return Err(ClientError::SeveralClusters { clusters }.into());
     }
 
+    statuses.time_in_doubt = fetch_time_in_doubt(&statuses).await;
     let floating_ips = fetch_floating_ips(&statuses).await;
     if !floating_ips.is_empty() && is_floating_state_unknown(&statuses) {
         output::eprint_line(
@@ -87,6 +88,12 @@ pub async fn run(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Fa
         print_summary(newest, &floating_ips, args)?;
     }
 
+    if statuses.time_in_doubt == Some(true) {
+        output::print_line(
+            "warning: the ledger's time is in doubt, because no majority of the replicas' clocks \
+             confirms it; cool-downs and retentions may end late: start all replicas, and correct their clocks",
+        )?;
+    }
     for (_, status) in &statuses.answered {
         print_problems(status, args)?;
     }
@@ -147,6 +154,16 @@ async fn fetch_floating_ips(statuses: &Statuses) -> Vec<v1::FloatingIpStatus> {
             Vec::new()
         }
     }
+}
+
+/// Asks the replica with the newest ledger. `None` if it cannot say, as before 0.7.0.
+async fn fetch_time_in_doubt(statuses: &Statuses) -> Option<bool> {
+    // A replica whose disk hangs cannot read its ledger.
+    let (endpoint, _) = find_newest(statuses).filter(|(_, status)| status.ledger.is_some())?;
+
+    let client = statuses.client(endpoint).clone().with_timeout(GRACE);
+    let details = client.status_details(v1::StatusDetailsRequest::default());
+    Some(details.await.ok()?.time_in_doubt)
 }
 
 fn print_replicas(arguments: &ClientArguments, statuses: &Statuses) -> Result<(), Failure> {

@@ -333,7 +333,7 @@ impl Node {
                 .builds
                 .rules_status(applied.rules, rules_hold, &replica.rollback_window),
             log_bytes,
-            clock_skew_ms: applied.stamped.map(|(ledger, since)| {
+            clock_skew_ms: applied.clock_sample.map(|(ledger, since)| {
                 let ledger =
                     i128::from(ledger) + i128::try_from(since.elapsed().as_millis()).unwrap_or(0);
                 i64::try_from(i128::from(wall_clock_ms()) - ledger).unwrap_or(i64::MAX)

@@ -19,7 +19,7 @@ use crate::network::members::Members;
 use crate::request::read_index::{ReadIndex, ReadIndexRounds};
 use crate::request::{ConfirmClock, GroupCommit, Proposer, ReadClocks, Timers};
 use crate::snapshot::{ScheduleInputs, SnapshotSchedule};
-use crate::state_machine::StateMachine;
+use crate::state_machine::{Recency, StateMachine};
 use crate::status::Phase;
 use crate::storage::compaction::Compaction;
 use crate::storage::data_dir::{ClusterRecord, read_bootstrap_version};
@@ -38,6 +38,11 @@ impl Replica {
         let Some(machine) = self.take_state_machine() else {
             return Ok(());
         };
+        machine.set_recency(Recency {
+            contact: self.contact.clone(),
+            leader_term: self.leader_term.subscribe(),
+        });
+
         let network = self.build_network();
         let raft = self.start_raft(machine, network.clone()).await?;
         let running = Startup::new(self, raft, network.lease.clone()).run(network);

@@ -6,6 +6,7 @@
 )]
 
 mod debug_log;
+mod recency;
 pub(crate) mod store_writer;
 
 use std::path::Path;
@@ -20,6 +21,7 @@ use openraft::{EntryPayload, OptionalSend, Snapshot, StorageIOError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+pub(crate) use self::recency::Recency;
 use crate::divergence::{Checkpoints, Marks};
 use crate::error::Error;
 use crate::snapshot::{SnapshotBuilder, SnapshotDir};
@@ -49,6 +51,10 @@ struct Applier {
     position: Position,
     /// See [`Applied::stamped`].
     stamped: Option<(Millis, Instant)>,
+    /// See [`Applied::clock_sample`].
+    clock_sample: Option<(Millis, Instant)>,
+    /// `None` outside a running replica, where every entry is replayed.
+    recency: Option<Recency>,
     applied: watch::Sender<Applied>,
     checkpoints: Arc<Checkpoints>,
     marks: Arc<Marks>,
@@ -71,11 +77,14 @@ impl StateMachine {
             rules,
             time: None,
             stamped: None,
+            clock_sample: None,
         };
         let applier = Applier {
             store: store.clone(),
             position,
             stamped: None,
+            clock_sample: None,
+            recency: None,
             applied: watch::Sender::new(reached),
             checkpoints: Arc::default(),
             marks: Arc::default(),
@@ -97,6 +106,10 @@ impl StateMachine {
             Arc::new(opened.store),
             Arc::new(SnapshotDir::open(snapshots, 1)?),
         )
+    }
+
+    pub(crate) fn set_recency(&self, recency: Recency) {
+        self.applier.lock().recency = Some(recency);
     }
 
     pub(crate) fn subscribe_applied(&self) -> watch::Receiver<Applied> {
@@ -199,7 +212,7 @@ impl Applier {
             .map_err(|error| StorageIOError::apply(id, &error))?;
         self.telemetry
             .metrics
-            .record_applied(&applied, began.elapsed());
+            .record_applied(&entry, &applied, began.elapsed());
         self.telemetry
             .traced
             .record_step(index, "apply", Some(began));
@@ -208,6 +221,11 @@ impl Applier {
         }
         let clock = self.store.read(|ledger| ledger.tables().clock());
         self.stamped = Some((clock.time, began));
+        if let Some(recency) = &self.recency
+            && recency.is_recent(id, began)
+        {
+            self.clock_sample = self.stamped;
+        }
         Ok(Reply {
             outcomes: applied.outcomes,
             revision: clock.revision,
@@ -227,6 +245,7 @@ impl Applier {
             rules,
             time,
             stamped,
+            clock_sample: self.clock_sample,
         });
     }
 }

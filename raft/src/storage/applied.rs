@@ -66,6 +66,9 @@ pub(crate) struct Applied {
     /// As `time`, for the last entry with a leader's timestamp. Other entries say nothing about
     /// clocks.
     pub(crate) stamped: Option<(Millis, Instant)>,
+    /// As `stamped`, for the last entry that was applied right after its commit. The age of a
+    /// replayed entry would pass for clock skew.
+    pub(crate) clock_sample: Option<(Millis, Instant)>,
 }
 
 impl Applied {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_statemachine::change::MoveReason;
-use holdfast_statemachine::{Applied, Event};
+use holdfast_statemachine::{Applied, Entry, Event, TimeNote};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -111,16 +111,16 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    pub(crate) fn record_applied(&self, applied: &Applied, took: Duration) {
+    pub(crate) fn record_applied(&self, entry: &Entry, applied: &Applied, took: Duration) {
         self.apply.observe(took.as_secs_f64());
-        self.commands_applied.inc_by(applied.outcomes.len() as u64);
-        self.commands_refused.inc_by(
-            applied
-                .outcomes
-                .iter()
-                .filter(|outcome| outcome.is_err())
-                .count() as u64,
-        );
+
+        // A note has the form of a command that is always rejected, but nobody has asked for it.
+        if TimeNote::from_commands(&entry.commands).is_none() {
+            let refused = applied.outcomes.iter().filter(|outcome| outcome.is_err());
+            self.commands_applied.inc_by(applied.outcomes.len() as u64);
+            self.commands_refused.inc_by(refused.count() as u64);
+        }
+
         for change in &applied.changes {
             if let Event::Placed { why, .. } | Event::Unplaced { why, .. } = change.event {
                 self.count_moves(why, 1);

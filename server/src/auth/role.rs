@@ -110,6 +110,11 @@ const RPC_PERMISSIONS: &[(&str, Permission, &[&str])] = &[
         Permission::Role(Role::Viewer),
         &["Status", "MemberList", "Check"],
     ),
+    (
+        "holdfast.v1.ClusterExtension",
+        Permission::Role(Role::Viewer),
+        &["StatusDetails"],
+    ),
     // It writes to the log, and has every member read all its rows.
     (
         "holdfast.v1.Cluster",

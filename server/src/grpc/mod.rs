@@ -8,6 +8,7 @@ mod backpressure;
 mod backup;
 mod calling_agents;
 mod cluster;
+mod cluster_extension;
 mod connections;
 mod deadline;
 mod disk_reads;
@@ -48,6 +49,7 @@ use axum::middleware;
 use futures::future::BoxFuture;
 use holdfast_api::FILE_DESCRIPTOR_SET;
 use holdfast_api::v1::agent_server::AgentServer;
+use holdfast_api::v1::cluster_extension_server::ClusterExtensionServer;
 use holdfast_api::v1::cluster_server::ClusterServer;
 use holdfast_api::v1::ledger_extension_server::LedgerExtensionServer;
 use holdfast_api::v1::ledger_server::LedgerServer;
@@ -63,6 +65,7 @@ use crate::threads::Threads;
 use agents::{AgentService, LastSeen};
 use calling_agents::CallingAgents;
 use cluster::ClusterService;
+use cluster_extension::ClusterExtensionService;
 pub(crate) use disk_reads::unless_disk_stalls;
 pub(crate) use floating_ips::count_platform_faults;
 use gateway::GatewayService;
@@ -201,6 +204,12 @@ async fn serve_replica<R: Replica>(
     ))
     .add_service(ClusterServer::with_interceptor(
         cluster,
+        SameCluster(replica.clone()),
+    ))
+    .add_service(ClusterExtensionServer::with_interceptor(
+        ClusterExtensionService {
+            replica: replica.clone(),
+        },
         SameCluster(replica.clone()),
     ))
     .add_service(health_service)

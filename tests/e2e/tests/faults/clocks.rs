@@ -8,8 +8,8 @@ use holdfast_api::v1::{
 };
 use holdfast_e2e::clock::Clock;
 use holdfast_e2e::fault_cluster::FaultCluster;
-use holdfast_test_support::eventually;
 use holdfast_test_support::requests::{grant, named, only, propose, put_pool, release};
+use holdfast_test_support::{eventually, http_get};
 
 use crate::cluster_version::until_raised;
 
@@ -295,4 +295,101 @@ async fn a_period_that_begins_while_the_time_lags_keeps_its_length() {
         assert_eq!((during.cooling, during.used), (1, 1), "{cause:?}");
         group.assert_equal_digests().await;
     }
+}
+
+#[tokio::test]
+async fn the_status_shows_a_time_in_doubt_and_no_command_counts_as_rejected() {
+    let clock = Clock::real();
+    let mut group = FaultCluster::new(3, &[]);
+    let variables = clock
+        .environment()
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    group.replicas[1].environment.extend(variables);
+    let (host, _) = group.replicas[0].listen.split_once(':').expect("a port");
+    let metrics = format!("{host}:7680");
+    group.replicas[0]
+        .options
+        .push(format!("--metrics-listen={metrics}"));
+    (0..3).for_each(|number| group.start(number));
+    until_raised(&group).await;
+
+    let expect_doubt = async |group: &FaultCluster, is_in_doubt: bool| {
+        eventually("the status follows the doubt", async || {
+            let request = propose([release("nobody")]);
+            group.client().propose_repeatedly(request).await.ok()?;
+            let status = group.holdfast(&["status", "-o", "json"]).await.json();
+            (status["timeInDoubt"] == is_in_doubt).then_some(())
+        })
+        .await;
+        let text = group.holdfast(&["status"]).await.out;
+        assert_eq!(text.contains("time is in doubt"), is_in_doubt, "{text}");
+    };
+    expect_doubt(&group, false).await;
+
+    eventually("the first replica leads", async || {
+        let name = &group.replicas[0].name;
+        group.holdfast(&["leader", "transfer", "--to", name]).await;
+        (group.leader().await == 0).then_some(())
+    })
+    .await;
+    group.kill(2);
+    clock.set("+30");
+    expect_doubt(&group, true).await;
+    group.start(2);
+    expect_doubt(&group, false).await;
+
+    let scraped = http_get(&metrics, "/metrics");
+    assert!(
+        scraped.contains("\nholdfast_commands_refused_total 0\n"),
+        "{scraped}"
+    );
+}
+
+#[tokio::test]
+async fn the_age_of_a_replayed_entry_is_no_clock_skew() {
+    let clock = Clock::real();
+    let mut group = FaultCluster::new(3, &[]);
+    let variables = clock
+        .environment()
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    for number in 0..3 {
+        group.replicas[number].environment.extend(variables.clone());
+        group.start(number);
+    }
+    until_raised(&group).await;
+    let leader = group.leader().await;
+    let late = (leader + 1) % 3;
+    let client = group.client_of(leader);
+    let write = async |owner: &str| {
+        let written = client.propose_repeatedly(propose([release(owner)])).await;
+        written.expect("a quorum").index
+    };
+    let read_skew = async |group: &FaultCluster, index| {
+        eventually("it has caught up", async || {
+            let status = group.status(late).await.ok()?;
+            (status.applied_index >= index).then_some(status.clock_skew_ms)
+        })
+        .await
+    };
+
+    // All clocks agree, and the entry is 100 s old when the replica gets it.
+    group.kill(late);
+    let index = write("missed").await;
+    clock.set("+100");
+    group.start(late);
+    let skew = read_skew(&group, index).await;
+    assert!(skew.abs() < 60_000, "{skew}");
+
+    let own_clock = Clock::real();
+    own_clock.set("+300");
+    group.kill(late);
+    let variables = own_clock
+        .environment()
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    group.replicas[late].environment.extend(variables);
+    group.start(late);
+    eventually("a wrong clock is still reported", async || {
+        (read_skew(&group, write("seen").await).await > 60_000).then_some(())
+    })
+    .await;
 }
