@@ -73,6 +73,11 @@ pub fn name_long_lease(node: &str) -> Name {
     format!("{node}{LONG_LEASE_SUFFIX}").into()
 }
 
+/// Whether [`name_long_lease`] may return this name, so that no Node must have it.
+pub fn is_long_lease_name(name: &str) -> bool {
+    name.ends_with(LONG_LEASE_SUFFIX)
+}
+
 /// The state of an agent with a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionState {

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
+use holdfast_statemachine::session::is_long_lease_name;
 use holdfast_statemachine::{
     Action, Command, Ledger, Name, Outcome, PoolId, PoolKind, Rejection, Source, rules,
 };
@@ -114,12 +115,31 @@ pub fn parse_commands(request: v1::ExtendedProposeRequest) -> Result<Vec<Command
         return Err(Invalid::new("source", source, "api, or manifests:NAME"));
     }
     let actions = parse_each(request.commands, parse_command).within("commands")?;
+    reject_reserved_node_names(&actions)?;
+
     let command = |action| Command {
         source: source.clone(),
         only_in_term: None,
         action,
     };
     Ok(actions.into_iter().map(command).collect())
+}
+
+/// The ledger would take another Node's long lease for the session of such a Node. A Node that
+/// already has such a name can still be deleted.
+fn reject_reserved_node_names(actions: &[Action]) -> Result<(), Invalid> {
+    for (index, action) in actions.iter().enumerate() {
+        if let Action::PutNode(put) = &*action.plain()
+            && is_long_lease_name(&put.name)
+        {
+            return Err(Invalid::new(
+                &format!("commands[{index}].put_node.name"),
+                &put.name,
+                "a name that does not end in /floating, which is reserved",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// `ExternalIpPool` if one of the names is only that of an ExternalIPPool, else `IpPool`.

@@ -179,7 +179,7 @@ async fn an_invalid_field_is_named_by_its_path() {
     let answer = client
         .propose(propose(&[pool(), Action::Adopt(Adopt::End)]))
         .await;
-    assert_eq!(answer, invalid("commands[1].action", "", "must be set"));
+    assert_eq!(answer, invalid("commands[1].action", "", "a value"));
     let answer = client.propose(propose(&vec![pool(); 1_001])).await;
     assert_eq!(answer, invalid("commands", "1001 items", "1 to 256 items"));
     let answer = client.propose(propose(&[])).await;
@@ -312,4 +312,23 @@ async fn garbage_bytes_get_an_error_and_change_nothing() {
         }
     }
     assert_eq!(served.replica.applied_count(), 0);
+}
+
+#[tokio::test]
+async fn no_node_may_have_the_name_of_a_long_lease() {
+    let served = TestServer::start().await;
+    let put = v1::command::Action::PutNode(v1::PutNode {
+        name: "n1/floating".to_owned(),
+        ..v1::PutNode::default()
+    });
+    let request = v1::ProposeRequest {
+        source: String::new(),
+        commands: vec![v1::Command { action: Some(put) }],
+    };
+
+    let refused = served.client().propose(request).await;
+    assert!(
+        matches!(&refused, Err(ClientError::Invalid { field, .. }) if field == "commands[0].put_node.name"),
+        "{refused:?}"
+    );
 }
