@@ -102,7 +102,8 @@ fn truncate_file(path: &Path, offset: u64) -> io::Result<()> {
 /// Whether a crash can have left these bytes after the last complete record.
 ///
 /// A crash leaves a partial record, and zeros where the file system allocated space that was never
-/// written. It never leaves a complete record after those, because records are written in order.
+/// written. A complete record after those is rare: only a power cut that persists pages out of
+/// order leaves one. That looks like damage to synced records, so it is treated as such.
 fn is_torn_write(tail: &[u8], error: &io::Error) -> bool {
     let zeros = tail.iter().rev().take_while(|byte| **byte == 0).count();
     let is_cut = error.kind() == io::ErrorKind::UnexpectedEof || ends_in_zeros(tail, zeros);
