@@ -396,7 +396,8 @@ impl Reconciler {
                 return None;
             }
         };
-        for warning in translated.warnings {
+        let of_keys = translate::check_pod_keys(object, &live.read_pod_keys());
+        for warning in translated.warnings.into_iter().chain(of_keys) {
             self.emit_warning(key, live, warning.reason, warning.text);
         }
 

@@ -1,7 +1,7 @@
 //! The cached form of one object.
 
 use holdfast_k8s_objects::problem::FieldProblem;
-use holdfast_k8s_objects::{Manager, Object, PodProgress};
+use holdfast_k8s_objects::{Manager, Object, PodKeys, PodProgress};
 use holdfast_k8s_translate as translate;
 use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::{Action, Name};
@@ -19,8 +19,8 @@ pub struct Live {
     pub resource_version: Name,
     /// `metadata.generation`, if its kind counts it.
     pub generation: Option<i64>,
-    /// `status` of the kinds that the bridge writes, or [a Pod's progress](Live::read_pod_progress).
-    /// It is null for the others.
+    /// `status` of the kinds that the bridge writes, [a Pod's progress](Live::read_pod_progress), or
+    /// the [mistaken keys](Live::read_pod_keys) of a StatefulSet. It is null for the others.
     pub status: Value,
     /// `metadata.managedFields` of the kinds that the bridge writes.
     pub managers: Vec<Manager>,
@@ -42,9 +42,25 @@ impl Live {
         }
     }
 
-    /// The progress of a Pod that asks for floating IPs, shows any, or lists their readiness gate.
+    /// The progress of a Pod that asks for floating IPs, shows any, or lists their readiness gate,
+    /// even misspelt.
     pub fn read_pod_progress(&self) -> Option<PodProgress> {
         Option::deserialize(&self.status).ok()?
+    }
+
+    /// The keys of a Pod or a StatefulSet. They may be left out if none is mistaken.
+    pub fn read_pod_keys(&self) -> PodKeys {
+        let mut keys = PodKeys::default();
+        match &self.object {
+            Ok(Object::Pod(_)) => {
+                keys.misspelt_gates = self.read_pod_progress().unwrap_or_default().misspelt_gates;
+            }
+            Ok(Object::StatefulSet(_)) if !self.status.is_null() => {
+                keys = PodKeys::deserialize(&self.status).unwrap_or_default();
+            }
+            _ => {}
+        }
+        keys
     }
 
     /// Whether an IPAMClaim has a `status.ips` that Holdfast did not write.

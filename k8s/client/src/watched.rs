@@ -8,8 +8,8 @@ use std::sync::Arc;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::launcher::MIGRATION_LABEL;
 use holdfast_k8s_objects::network::{DEFAULT_NETWORK, NETWORK_STATUS, NETWORKS};
-use holdfast_k8s_objects::{self as objects, Kind, Object, static_pod};
-use holdfast_k8s_translate::annotations;
+use holdfast_k8s_objects::{self as objects, Kind, Object, PodKeys, static_pod};
+use holdfast_k8s_translate::{annotations, check_pod_keys, is_suspect_label};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Labels;
 use kube::api::ObjectMeta;
@@ -230,7 +230,7 @@ typed!(
         let is_floating = keys
             .iter()
             .any(|key| metadata.annotations.contains_key(*key));
-        if is_floating || progress.has_gate {
+        if is_floating || progress.has_gate || !progress.misspelt_gates.is_empty() {
             live.status = serde_json::to_value(progress).map_err(D::Error::custom)?;
         }
         Ok((metadata, live))
@@ -242,7 +242,23 @@ typed!(
     Kind::StatefulSet,
     "statefulsets",
     NamespaceResourceScope,
-    |set| { Object::StatefulSet(Box::new(set)) }
+    |set| { Object::StatefulSet(Box::new(set)) },
+    fn deserialize_for_cache<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<(objects::ObjectMeta, Live), D::Error> {
+        let written = Value::deserialize(deserializer)?;
+        let set = objects::StatefulSet::deserialize(&written).map_err(D::Error::custom)?;
+        let (metadata, mut live) = Self::reduce_for_cache(set).map_err(D::Error::custom)?;
+
+        // They only serve warnings, so a correct StatefulSet does not pay for the memory.
+        let keys = PodKeys::from_value(Kind::StatefulSet, &written);
+        if let Ok(object) = &live.object
+            && !check_pod_keys(object, &keys).is_empty()
+        {
+            live.status = serde_json::to_value(keys).map_err(D::Error::custom)?;
+        }
+        Ok((metadata, live))
+    }
 );
 custom!(IpPools, Kind::IpPool, "ippools", ClusterResourceScope);
 custom!(
@@ -289,7 +305,11 @@ fn trim_metadata(kind: Kind, metadata: &mut objects::ObjectMeta) {
         } else {
             objects::POD_NAME_LABEL
         };
-        metadata.labels = metadata.labels.remove_entry(kept).into_iter().collect();
+        // Unlike `retain`, this frees the map's last node.
+        metadata.labels = std::mem::take(&mut metadata.labels)
+            .into_iter()
+            .filter(|(key, _)| &**key == kept || is_suspect_label(key))
+            .collect();
     }
     let foreign: &[&str] = if kind == Kind::Node {
         &objects::Node::CALICO_ADDRESSES

@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 use holdfast_k8s_objects::crds::bgp_policy;
 use holdfast_k8s_objects::problem::{FieldProblem, Place, Problem, to_truncated_json};
-use holdfast_k8s_objects::{Kind, Object, ObjectRef, reference_from_json};
+use holdfast_k8s_objects::{Kind, Object, ObjectRef, PodKeys, reference_from_json};
 use holdfast_k8s_translate as translate;
 use holdfast_statemachine::Name;
 use serde_json::{Map, Value};
@@ -319,11 +319,7 @@ impl Reader {
     ) {
         let object = reference_from_json(value);
         let Some(suggestion) = misspelt::suggest_kind(api_version, kind) else {
-            let why = if (api_version, kind) == (bgp_policy::API_VERSION, bgp_policy::KIND) {
-                "the ledger does not record BGPPolicies; apply it with kubectl"
-            } else {
-                "unsupported kind"
-            };
+            let why = explain_skip(api_version, kind);
             return self.add_note(format!("{place}: {object} ({api_version}) skipped: {why}"));
         };
         if suggestion.kind == kind && suggestion.api_version.is_none() {
@@ -362,6 +358,10 @@ impl Reader {
         for problem in translate::check(&object) {
             self.reject_field(place.clone(), problem);
         }
+        for warning in translate::check_pod_keys(&object, &PodKeys::from_value(kind, value)) {
+            self.add_note(format!("warning: {warning}"));
+        }
+
         let reference = object.reference();
         if let Some(first) = self.seen.get(&reference) {
             let first = Box::new(first.clone());
@@ -473,6 +473,19 @@ impl Reader {
         } else {
             Err(self.problems)
         }
+    }
+}
+
+/// Why an object is skipped. Another project may have a kind of a supported name, but the group may
+/// also be a mistake.
+fn explain_skip(api_version: &str, kind: &str) -> String {
+    if (api_version, kind) == (bgp_policy::API_VERSION, bgp_policy::KIND) {
+        return "the ledger does not record BGPPolicies; apply it with kubectl".to_owned();
+    }
+
+    match Kind::ALL.into_iter().find(|read| read.name() == kind) {
+        Some(read) => format!("Holdfast reads {kind} only in {}", read.api_version()),
+        None => "unsupported kind".to_owned(),
     }
 }
 

@@ -99,7 +99,7 @@ fn other_kinds_are_skipped_with_a_line_each() {
         manifests.notes,
         [
             "x.yaml: document 1 (line 1): ConfigMap ns/c (v1) skipped: unsupported kind",
-            "x.yaml: document 2 (line 3): IPPool p (crd.projectcalico.org/v1) skipped: unsupported kind",
+            "x.yaml: document 2 (line 3): IPPool p (crd.projectcalico.org/v1) skipped: Holdfast reads IPPool only in crd.antrea.io/v1beta1",
             "x.yaml: document 3 (line 5): AllowList l (x/v1) skipped: unsupported kind",
             "x.yaml: document 4 (line 7): BGPPolicy b (crd.antrea.io/v1alpha1) skipped: the ledger does not record \
              BGPPolicies; apply it with kubectl",

@@ -31,6 +31,7 @@ mod node;
 mod object_ref;
 pub mod opaque_fields;
 mod pod;
+mod pod_keys;
 mod pool;
 pub mod problem;
 pub mod reasons;
@@ -55,6 +56,7 @@ pub use namespace::Namespace;
 pub use network::Network;
 pub use node::{Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, Taint};
 pub use pod::{FLOATING_IP_GATE, POD_NAME_LABEL, Pod, PodIp, PodProgress, PodSpec, PodStatus};
+pub use pod_keys::PodKeys;
 pub use pool::{ExternalIpPool, ExternalIpPoolSpec, IpPool, IpPoolSpec, IpRange, SubnetInfo};
 pub use selector::{LabelSelector, LabelSelectorRequirement};
 pub use stateful_set::{

@@ -6,12 +6,25 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::ObjectMeta;
 use super::metadata::null_is_default;
+use super::spelling::closest_match;
 
 /// The label in which a StatefulSet gives each of its Pods their name.
 pub const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 
 /// The readiness gate, and the type of the condition, by which a Pod waits for its floating IPs.
 pub const FLOATING_IP_GATE: &str = "holdfast.dev/floating-ip";
+
+/// Whether a readiness gate seems to mean [`FLOATING_IP_GATE`], but differs from it. Holdfast opens
+/// no other gate under its prefix, while another project's prefix may have a `floating-ip`.
+pub(super) fn is_misspelt_gate(gate: &str) -> bool {
+    let resembles = |text, known| closest_match(text, [known]).is_some();
+
+    match gate.split_once('/') {
+        _ if gate == FLOATING_IP_GATE => false,
+        Some((prefix, _)) => prefix.split('.').any(|label| resembles(label, "holdfast")),
+        None => resembles(gate, "floating-ip") || resembles(gate, FLOATING_IP_GATE),
+    }
+}
 
 /// A Pod.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -80,6 +93,9 @@ pub struct PodProgress {
     pub is_gate_open: bool,
     /// The message of that condition.
     pub gate_message: Option<Name>,
+    /// See [`PodKeys::misspelt_gates`](crate::PodKeys::misspelt_gates).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub misspelt_gates: Vec<Name>,
 }
 
 impl PodProgress {
@@ -113,6 +129,12 @@ impl PodProgress {
             has_gate: gates.any(|gate| gate.condition_type == FLOATING_IP_GATE),
             is_gate_open: condition.is_some_and(|it| it.status.as_deref() == Some("True")),
             gate_message: condition.and_then(|it| it.message.clone()),
+            misspelt_gates: spec
+                .readiness_gates
+                .iter()
+                .map(|gate| gate.condition_type.clone())
+                .filter(|gate| is_misspelt_gate(gate))
+                .collect(),
         }
     }
 }

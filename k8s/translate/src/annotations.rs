@@ -21,9 +21,9 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::problem::did_you_mean;
 use holdfast_k8s_objects::spelling::closest_match;
+use holdfast_k8s_objects::{FLOATING_IP_GATE, Kind};
 use holdfast_statemachine::address::{self, BadAddress};
 use holdfast_statemachine::command::{
     Contiguity, Extended, PeerSource, ReserveSpec, Retention, Selector,
@@ -31,7 +31,7 @@ use holdfast_statemachine::command::{
 use holdfast_statemachine::row::AllocationOrder;
 use holdfast_statemachine::{BadSelector, Millis, Name, Range, pool_spec};
 
-use super::duration;
+use super::{duration, labels};
 
 /// The pools that Pods allocate from.
 pub const POOLS: &str = "ipam.antrea.io/ippools";
@@ -273,26 +273,51 @@ pub(super) fn is_supported_at(name: &str, site: Site) -> bool {
         .any(|(known, sites, _)| *known == name && sites.contains(&site))
 }
 
-/// The reason why a Holdfast or Antrea annotation has no effect at `site`. `None` if it is valid
-/// there, or foreign.
-pub(super) fn why_ignored(name: &str, site: Site) -> Option<String> {
-    if let Some((_, sites, places)) = SUPPORTED.iter().find(|(known, ..)| *known == name) {
-        return (!sites.contains(&site))
-            .then(|| format!("has no effect here: it applies only to {places}"));
-    }
-    let (prefix, own_name) = split_prefix(name).filter(|_| is_read(name))?;
+/// Where a supported annotation applies, unless it applies at `site`.
+pub(super) fn describe_other_sites(name: &str, site: Site) -> Option<&'static str> {
+    SUPPORTED
+        .iter()
+        .find(|(known, sites, _)| *known == name && !sites.contains(&site))
+        .map(|(.., places)| *places)
+}
+
+/// The supported annotation that a name under one of our prefixes is, or resembles.
+pub(super) fn find_meant(name: &str) -> Option<&'static str> {
     // Compare without the prefix, which may be the misspelt part.
     let without_prefix =
         |known: &'static str| split_prefix(known).map_or(known, |(_, own_name)| own_name);
-    let resembled = closest_match(
-        own_name,
-        SUPPORTED.iter().map(|(known, ..)| without_prefix(known)),
-    );
-    let meant = SUPPORTED
-        .iter()
-        .map(|(known, ..)| *known)
-        .find(|known| Some(without_prefix(known)) == resembled);
+
+    let (_, own_name) = split_prefix(name)?;
+    let resembled = closest_match(own_name, names().map(without_prefix))?;
+    names().find(|known| without_prefix(known) == resembled)
+}
+
+/// The reason why a Holdfast or Antrea annotation has no effect at `site`. `None` if it is valid
+/// there, or foreign.
+pub(super) fn why_ignored(name: &str, site: Site) -> Option<String> {
+    if !is_read(name) || is_supported_at(name, site) {
+        return None;
+    }
+
+    if let Some(places) = describe_other_sites(name, site) {
+        return Some(format!("has no effect here: it applies only to {places}"));
+    }
+    if labels::is_supported(name) {
+        return Some("has no effect as an annotation: write it under labels".to_owned());
+    }
+    if name == FLOATING_IP_GATE {
+        let meant = [FLOATING_POOLS, FLOATING]
+            .into_iter()
+            .find(|known| is_supported_at(known, site));
+        return Some(format!(
+            "is a readiness gate, not an annotation{}",
+            did_you_mean(meant)
+        ));
+    }
+
     // An annotation of a shared prefix is misspelt only if it resembles one that is read.
+    let (prefix, _) = split_prefix(name)?;
+    let meant = find_meant(name);
     let is_misspelt = KNOWN_PREFIXES.contains(&prefix) || meant.is_some();
     is_misspelt.then(|| format!("is not a known annotation{}", did_you_mean(meant)))
 }

@@ -20,10 +20,12 @@ pub mod floating;
 mod floating_plan;
 mod identity;
 mod ipam_claim;
+mod labels;
 mod namespace;
 mod networks;
 mod node;
 mod pod;
+mod pod_keys;
 mod pool;
 pub mod record;
 mod stateful_set;
@@ -52,6 +54,7 @@ pub use ipam_claim::{
     ClaimReference, find_claimed_interface, find_unclaimed_interface, is_claim_with_addresses,
     is_launcher_of_claim, list_claim_names,
 };
+pub use labels::is_suspect_label;
 pub use networks::ObjectLookup;
 #[doc(hidden)]
 #[deprecated = "use `ObjectLookup`"]
@@ -70,6 +73,7 @@ pub use pod::{
     names_others, pod_request, pod_request_with_networks, remains, requests_address,
     split_pod_name,
 };
+pub use pod_keys::check_pod_keys;
 pub use pool::check_range_count;
 pub use stateful_set::{needs_namespace, served_networks};
 pub use steering::check_egress_limits;
@@ -234,6 +238,7 @@ pub fn translate_among(
     let mut diagnostics = Diagnostics::new(object.reference());
     diagnostics.check_names(object);
     diagnostics.check_annotations(object);
+    diagnostics.check_labels(object);
 
     let excluded = accepted.exclude.clone();
     let accepted_options = accepted.options.clone();

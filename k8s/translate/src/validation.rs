@@ -9,6 +9,7 @@ use holdfast_statemachine::command::{Operator, Requirement, Selector};
 use holdfast_statemachine::{Action, Name};
 
 use super::annotations::{self, Fault, Site};
+use super::labels;
 use super::translated::{Extension, Translated, Warning};
 
 /// Collects the problems and warnings of one object, so that all of them are reported at once.
@@ -213,6 +214,25 @@ impl Diagnostics {
                 &set.spec.template.metadata.annotations,
                 Site::PodTemplate,
             );
+        }
+    }
+
+    /// Warns of labels that were meant as annotations, or are misspelt.
+    pub(super) fn check_labels(&mut self, object: &Object) {
+        let metadata = object.metadata();
+
+        // A StatefulSet gets the warning for its Pods. Other workloads are not watched.
+        let owner = metadata.controller();
+        if owner.is_some_and(|owner| *owner.kind == *Kind::StatefulSet.name()) {
+            return;
+        }
+
+        let site = Site::Object(object.kind());
+        for key in metadata.labels.keys() {
+            if let Some(why) = labels::why_ignored(key, site, &metadata.annotations) {
+                let text = format!("metadata.labels[{key}] {why}");
+                self.warn(EventReason::AnnotationIgnored, text);
+            }
         }
     }
 

@@ -20,7 +20,7 @@ pub enum EventReason {
     AdoptConflict,
     /// An Egress holds a new address.
     Allocated,
-    /// An annotation is misspelled or misplaced.
+    /// An annotation, a label or a readiness gate is misspelled or misplaced.
     AnnotationIgnored,
     /// An annotation is invalid, so its fallback applies.
     AnnotationMalformed,

@@ -550,7 +550,7 @@ events:
   - reason: AnnotationIgnored
     type: Warning
     object: any
-    meaning: An annotation is misspelled or has no effect on this object, or an IPAMClaim names no usable network.
+    meaning: An annotation, a label or a readiness gate is misspelled or has no effect where it is, or an IPAMClaim names no usable network.
     remedy: Fix or move it. See [Annotations](annotations.md).
   - reason: AnnotationMalformed
     type: Warning

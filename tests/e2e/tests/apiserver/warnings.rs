@@ -76,7 +76,7 @@ async fn a_stateful_set_scales_though_annotations_cannot_be_read() {
     let told = harness
         .event(Kind::StatefulSet, "web", "AnnotationMalformed")
         .await;
-    let expected = r#"metadata.annotations[holdfast.dev/when-deleted]: "7 days" is not allowed: release or a duration"#;
+    let expected = r#"metadata.annotations[holdfast.dev/when-deleted]: "7 days" is not allowed; expected release or a duration"#;
     assert!(
         told.starts_with(expected) && told.ends_with("using 36500d"),
         "{told}"
@@ -104,7 +104,7 @@ async fn a_stateful_set_scales_though_annotations_cannot_be_read() {
     let ready = harness
         .condition(Kind::IpPool, "pods", "Ready", "False", "Malformed")
         .await;
-    let expected = r#"metadata.annotations[holdfast.dev/quota]: "many" is not allowed: an integer from 0 to 4294967295"#;
+    let expected = r#"metadata.annotations[holdfast.dev/quota]: "many" is not allowed; expected an integer from 0 to 4294967295"#;
     assert!(
         ready["message"]
             .as_str()
@@ -186,4 +186,41 @@ async fn a_static_address_of_two_egresses_is_told_to_the_later_one() {
     );
     harness.quiescent().await;
     harness.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_misspelt_gate_and_an_annotation_among_the_labels_get_an_event() {
+    let harness = Harness::start().await;
+    let space = harness.namespace("mistakes").await;
+    let gates = json!([{"conditionType": "holdfast.dev/floating-ips"}]);
+    let label = "holdfast.dev/floating-ip-pools";
+
+    let mut gated = set(&space, "gated", 1, "");
+    gated["spec"]["template"]["spec"]["readinessGates"] = gates.clone();
+    let mut labelled = set(&space, "labelled", 1, "");
+    labelled["spec"]["template"]["metadata"]["labels"][label] = json!("lan");
+    let pod = |name: &str, labels: Value, gates: Value| {
+        json!({
+            "metadata": {"namespace": space, "name": name, "labels": labels},
+            "spec": {"readinessGates": gates, "containers": [{"name": "only", "image": "none"}]},
+        })
+    };
+
+    let of_gate = "did you mean holdfast.dev/floating-ip?";
+    let of_label = "write holdfast.dev/floating-ip-pools under annotations";
+    for (kind, object, expected) in [
+        (Kind::StatefulSet, gated, of_gate),
+        (Kind::StatefulSet, labelled, of_label),
+        (Kind::Pod, pod("gated", json!({}), gates), of_gate),
+        (
+            Kind::Pod,
+            pod("labelled", json!({label: "lan"}), json!([])),
+            of_label,
+        ),
+    ] {
+        harness.api.create(kind, &object).await;
+        let name = object["metadata"]["name"].as_str().expect("a name");
+        let note = harness.event(kind, name, "AnnotationIgnored").await;
+        assert!(note.contains(expected), "{note}");
+    }
 }
