@@ -89,7 +89,7 @@ impl FromStr for Hosts {
         {
             let refused = || {
                 format!(
-                    "{item:?} is not allowed: NAME=IP without ports, comma-separated, each name once"
+                    "{item:?} is not allowed; expected NAME=IP without ports, comma-separated, each name once"
                 )
             };
             let (name, ip) = item.split_once('=').ok_or_else(refused)?;
@@ -193,7 +193,7 @@ mod tests {
                 .parse::<Hosts>()
                 .expect_err(item);
             assert!(
-                why.starts_with(&format!("{item:?} is not allowed: NAME=IP")),
+                why.starts_with(&format!("{item:?} is not allowed; expected NAME=IP")),
                 "{why}"
             );
         }

@@ -42,7 +42,7 @@ pub fn parse_filter(text: &str) -> Result<EnvFilter, Error> {
     let refused = |what: &str| {
         let crates = CRATES.map(|name| format!("holdfast_{name}")).join(", ");
         Error::Config(format!(
-            "log-level: {what:?} is not allowed: error, warn, info, debug, trace, or directives such as \
+            "log-level: {what:?} is not allowed; expected error, warn, info, debug, trace, or directives such as \
              info,holdfast_raft=debug; Holdfast's modules are in {crates}"
         ))
     };

@@ -54,7 +54,7 @@ impl fmt::Display for Family {
     }
 }
 
-/// An address parse error. Its message says what to write instead, and follows "is not allowed: ".
+/// An address parse error. Its message says what to write instead, and follows "is not allowed; expected ".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadAddress {
     /// The text is not an IP address.
@@ -70,7 +70,7 @@ pub enum BadAddress {
     #[error("an IPv6 address, without a zone: write {0}")]
     Zone(Ipv6Addr),
     /// The text is an IPv4-mapped IPv6 address, which would not equal the intended IPv4 address.
-    #[error("it is an IPv4 address in IPv6 form: write {0}")]
+    #[error("an IPv4 address that is not in IPv6 form: write {0}")]
     Mapped(Ipv4Addr),
 }
 
@@ -269,15 +269,15 @@ mod tests {
             ("10.0.0.1%eth0", "an IPv4 or IPv6 address"),
             (
                 "::ffff:10.0.0.1",
-                "it is an IPv4 address in IPv6 form: write 10.0.0.1",
+                "an IPv4 address that is not in IPv6 form: write 10.0.0.1",
             ),
             (
                 "::FFFF:a00:1",
-                "it is an IPv4 address in IPv6 form: write 10.0.0.1",
+                "an IPv4 address that is not in IPv6 form: write 10.0.0.1",
             ),
             (
                 " ::ffff:10.0.0.1",
-                "it is an IPv4 address in IPv6 form: write 10.0.0.1",
+                "an IPv4 address that is not in IPv6 form: write 10.0.0.1",
             ),
         ] {
             assert_eq!(

@@ -152,7 +152,7 @@ pub enum Note {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
     /// A field of the command is invalid.
-    #[error("{field}: {value:?} is not allowed: {allowed}")]
+    #[error("{field}: {value:?} is not allowed; expected {allowed}")]
     Malformed {
         /// Which field, by its name in the API.
         field: Name,

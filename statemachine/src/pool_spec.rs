@@ -253,7 +253,7 @@ fn mapped_network_hint(v4: Ipv4Addr, length: u32) -> String {
     let plain = plain
         .map(|length| format!(": write {v4}/{length}"))
         .unwrap_or_default();
-    format!("it is an IPv4 network in IPv6 form{plain}")
+    format!("an IPv4 network that is not in IPv6 form{plain}")
 }
 
 fn check_subnet(put: &PutPool) -> Result<Option<ParsedSubnet>, Rejection> {

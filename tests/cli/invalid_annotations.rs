@@ -281,7 +281,8 @@ fn dev_refuses_a_capitalised_true() {
 
     let ran = run(command().args(["dev", "--once"]).arg(files.path())).expect(1);
     assert!(
-        ran.err.contains("\"True\" is not allowed: true or false"),
+        ran.err
+            .contains("\"True\" is not allowed; expected true or false"),
         "{ran:#?}"
     );
 }

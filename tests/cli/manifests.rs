@@ -81,7 +81,7 @@ fn an_object_past_a_limit_is_named_before_anything_is_applied() {
         ),
         (
             set(10_001),
-            "StatefulSet big/db: spec.replicas: 10001 is not allowed: at most 10000",
+            "StatefulSet big/db: spec.replicas: 10001 is not allowed; expected at most 10000",
         ),
     ] {
         let files = manifests(&format!("{POOL}---\n{text}"));

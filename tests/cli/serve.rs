@@ -180,7 +180,7 @@ fn an_invalid_configuration_names_its_key() {
     let ran = run(command().arg("serve").arg("--config").arg(&file)).expect(2);
     assert!(
         ran.err
-            .contains("listen: \"here\" is not allowed: HOST:PORT"),
+            .contains("listen: \"here\" is not allowed; expected HOST:PORT"),
         "{ran:#?}"
     );
     let ran = run(command()

@@ -93,7 +93,7 @@ impl Access {
         };
         if self.credentials.is_none() {
             return Err(refused(
-                "only with TLS, because a plaintext token can be stolen",
+                "a token only with TLS, because a plaintext token can be stolen",
             ));
         }
         let mut header: MetadataValue<Ascii> = format!("Bearer {token}")

@@ -33,7 +33,7 @@ pub enum ClientError {
         clusters: Vec<(String, Vec<String>)>,
     },
     /// A field of the request is not allowed. Nothing was done.
-    #[error("{field}: {value:?} is not allowed: {allowed}")]
+    #[error("{field}: {value:?} is not allowed; expected {allowed}")]
     Invalid {
         /// The field's path.
         field: String,

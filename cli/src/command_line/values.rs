@@ -28,7 +28,7 @@ fn with_path_check(arg: Arg) -> Arg {
     }
     arg.value_parser(paths.try_map(|path: PathBuf| {
         if path.as_os_str() == "-" {
-            Err("a path; - does not stand for standard input here")
+            Err("expected a path; - does not stand for standard input here")
         } else {
             Ok(path)
         }

@@ -46,7 +46,7 @@ pub struct ApplyArgs {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("{}", .0.allowed)]
+#[error("expected {}", .0.allowed)]
 struct BadSetName(#[source] holdfast_server::wire::Invalid);
 
 fn parse_set_name(text: &str) -> Result<String, BadSetName> {

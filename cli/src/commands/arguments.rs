@@ -215,7 +215,7 @@ impl ClientArguments {
         let read = |item: &str| {
             let refused = |allowed| {
                 Failure::Usage(format!(
-                    "{ENDPOINTS_VARIABLE}: {item:?} is not allowed: {allowed}"
+                    "{ENDPOINTS_VARIABLE}: {item:?} is not allowed; expected {allowed}"
                 ))
             };
             item.parse().map(|url| text(&url)).map_err(refused)

@@ -57,11 +57,11 @@ pub struct ImportArgs {
     output: Format,
 }
 
-fn parse_pool_name(text: &str) -> Result<String, &'static str> {
+fn parse_pool_name(text: &str) -> Result<String, String> {
     if is_object_name(text) {
         Ok(text.to_owned())
     } else {
-        Err(NAME_ALLOWED)
+        Err(format!("expected {NAME_ALLOWED}"))
     }
 }
 

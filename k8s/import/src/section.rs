@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 /// A configuration that the previous IPAM could not have run.
 #[derive(Debug, thiserror::Error)]
-#[error("{field}: {value} is not allowed: {allowed}")]
+#[error("{field}: {value} is not allowed; expected {allowed}")]
 pub struct InvalidField {
     field: String,
     value: Value,

@@ -301,7 +301,7 @@ impl Reader {
         }
         let object = reference_from_json(value);
         let problem = match held {
-            None => FieldProblem::missing(&object, field, "it is required"),
+            None => FieldProblem::missing(&object, field, "a value"),
             Some(_) => FieldProblem::wrong_type(&object, field, held, "string"),
         };
         self.reject_field(place.clone(), problem);
@@ -328,13 +328,13 @@ impl Reader {
                 FieldProblem::wrong_type(&object, "items", value.get("items"), "array"),
             );
         } else if suggestion.kind != kind {
-            let allowed = format!("unsupported kind; did you mean {}?", suggestion.kind);
+            let allowed = format!("a supported kind; did you mean {}?", suggestion.kind);
             self.reject_field(
                 place,
                 FieldProblem::invalid_text(&object, "kind", kind, allowed),
             );
         } else if let Some(read) = suggestion.api_version {
-            let allowed = format!("{} is supported only in {read}", suggestion.kind);
+            let allowed = format!("{read}, the supported API version of {}", suggestion.kind);
             self.reject_field(
                 place,
                 FieldProblem::invalid_text(&object, "apiVersion", api_version, allowed),

@@ -114,13 +114,13 @@ fn an_object_whose_kind_is_misspelt_is_never_skipped() {
         (
             "IPPool",
             "IpPool",
-            "IpPool pods: kind: \"IpPool\" is not allowed: unsupported kind; did you mean IPPool?",
+            "IpPool pods: kind: \"IpPool\" is not allowed; expected a supported kind; did you mean IPPool?",
         ),
         (
             "v1beta1",
             "v1alpha1",
-            "IPPool pods: apiVersion: \"crd.antrea.io/v1alpha1\" is not allowed: IPPool is supported only in \
-             crd.antrea.io/v1beta1",
+            "IPPool pods: apiVersion: \"crd.antrea.io/v1alpha1\" is not allowed; expected \
+             crd.antrea.io/v1beta1, the supported API version of IPPool",
         ),
     ] {
         let text = POOL.replace(from, to);
@@ -136,12 +136,12 @@ fn an_object_whose_kind_is_misspelt_is_never_skipped() {
     assert!(problems[0].ends_with("did you mean List?"), "{problems:?}");
     let problems = refused("{apiVersion: v1, kind: List, items: {}}");
     assert!(
-        problems[0].ends_with("items: {} is not allowed: a list"),
+        problems[0].ends_with("items: {} is not allowed; expected a list"),
         "{problems:?}"
     );
     let problems = refused(&format!("{{apiVersion: v1, kind: List, item: [{NODE}]}}"));
     assert!(
-        problems[0].ends_with("items: missing: a list"),
+        problems[0].ends_with("items: missing; expected a list"),
         "{problems:?}"
     );
 }
@@ -157,11 +157,11 @@ fn every_problem_of_every_document_is_reported_with_its_location() {
     assert_eq!(problems.len(), 6, "{problems:#?}");
     let expected = [
         "x.yaml: document 1 (line 1): [1] is not an object with apiVersion, kind and metadata",
-        "x.yaml: document 2 (line 3): Node: apiVersion: missing: it is required",
-        "x.yaml: document 3 (line 5): object: kind: 5 is not allowed: a string, in quotes",
-        "x.yaml: document 4 (line 7): Node: metadata.name: 7 is not allowed: a string, in quotes",
+        "x.yaml: document 2 (line 3): Node: apiVersion: missing; expected a value",
+        "x.yaml: document 3 (line 5): object: kind: 5 is not allowed; expected a string, in quotes",
+        "x.yaml: document 4 (line 7): Node: metadata.name: 7 is not allowed; expected a string, in quotes",
         "x.yaml: document 6 (line 11): duplicate Node a, first defined at x.yaml: document 5 (line 9)",
-        "x.yaml: document 7 (line 13), items[0]: Node A_B: metadata.name: \"A_B\" is not allowed: ",
+        "x.yaml: document 7 (line 13), items[0]: Node A_B: metadata.name: \"A_B\" is not allowed; expected ",
     ];
     for (problem, expected) in problems.iter().zip(expected) {
         assert!(

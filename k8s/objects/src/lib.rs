@@ -304,7 +304,7 @@ fn to_field_problem(
         .and_then(|rest| rest.strip_suffix('`'))
     {
         push_field(&mut path, field);
-        return FieldProblem::missing(&object, path, "it is required");
+        return FieldProblem::missing(&object, path, "a value");
     }
     let expected = message
         .split_once(", expected ")
@@ -326,15 +326,11 @@ mod tests {
     #[test]
     fn a_wrong_type_is_reported_with_the_value_and_the_allowed_values() {
         let cases = [
-            (
-                Kind::Node,
-                json!({}),
-                ("metadata", "nothing", "it is required"),
-            ),
+            (Kind::Node, json!({}), ("metadata", "nothing", "a value")),
             (
                 Kind::Node,
                 json!({"metadata": {}}),
-                ("metadata.name", "nothing", "it is required"),
+                ("metadata.name", "nothing", "a value"),
             ),
             (
                 Kind::Node,
@@ -378,7 +374,7 @@ mod tests {
             (
                 Kind::Egress,
                 json!({"metadata": {"name": "a"}, "spec": {"egressIP": "1.1.1.1"}}),
-                ("spec.appliedTo", "nothing", "it is required"),
+                ("spec.appliedTo", "nothing", "a value"),
             ),
         ];
         for (kind, value, (field, held, allowed)) in cases {

@@ -114,7 +114,7 @@ impl Selection {
             Selection::parse_list(text(NETWORKS), namespace).map_err(|error| error.to_string())?;
         let default = Selection::parse_list(text(DEFAULT_NETWORK), &MULTUS_NAMESPACE.into());
         let default = default
-            .map_err(|allowed| format!("in {DEFAULT_NETWORK}, {allowed}"))?
+            .map_err(|allowed| format!("{allowed} in {DEFAULT_NETWORK}"))?
             .into_iter()
             .next();
         all.extend(default.map(|it| Selection {

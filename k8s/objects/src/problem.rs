@@ -62,9 +62,9 @@ impl FieldProblem {
             ..
         } = self;
         if value == MISSING {
-            format!("{field}: missing: {allowed}")
+            format!("{field}: missing; expected {allowed}")
         } else {
-            format!("{field}: {value} is not allowed: {allowed}")
+            format!("{field}: {value} is not allowed; expected {allowed}")
         }
     }
 

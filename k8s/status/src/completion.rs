@@ -403,7 +403,7 @@ mod tests {
     fn a_refusal_replaces_one_condition() {
         let refusal = Refusal {
             reason: ConditionReason::MALFORMED,
-            message: "spec.x: 1 is not allowed: 2".into(),
+            message: "spec.x: 1 is not allowed; expected 2".into(),
             generation: Some(4),
         };
         let now = "2026-03-03T00:00:00Z";
@@ -413,7 +413,7 @@ mod tests {
         complete(&mut status, &there, Observed::Unchanged);
         let shown = json!({
             "type": "Ready", "status": "False", "lastTransitionTime": now, "reason": "Malformed",
-            "message": "spec.x: 1 is not allowed: 2", "observedGeneration": 4,
+            "message": "spec.x: 1 is not allowed; expected 2", "observedGeneration": 4,
         });
         assert_eq!(status["conditions"], json!([shown]));
         assert_eq!(status["usage"], there["usage"]);

@@ -391,7 +391,7 @@ pub fn pools(value: &str) -> Result<Vec<Name>, Fault> {
             ));
         }
         if !seen.insert(item) {
-            return Err(Fault::new(item, "each pool may be listed only once"));
+            return Err(Fault::new(item, "each pool only once"));
         }
         Ok(item.into())
     };
@@ -417,7 +417,7 @@ pub fn fixed(value: &str) -> Result<Vec<IpAddr>, Fault> {
             Fault::new(item, allowed)
         })?;
         if !seen.insert(address) {
-            return Err(Fault::new(item, "each address may be listed only once"));
+            return Err(Fault::new(item, "each address only once"));
         }
         Ok(address)
     };

@@ -74,11 +74,11 @@ pub(super) fn check_policy(
     let interface = &policy.spec.egress_gateway.interface;
     if !interface.is_empty() {
         let allowed =
-            "remove it, because Holdfast sets egressIP, and Cilium ignores a policy that has both";
+            "no value, because Holdfast sets egressIP, and Cilium ignores a policy that has both";
         diagnostics.reject_field("spec.egressGateway.interface", interface, allowed);
     }
     if let count @ 1.. = policy.spec.egress_gateways.len() {
-        let allowed = "remove it, because Holdfast sets egressGateway, which Cilium ignores beside egressGateways";
+        let allowed = "no value, because Holdfast sets egressGateway, which Cilium ignores beside egressGateways";
         diagnostics.reject_field(
             "spec.egressGateways",
             &format!("a list of {count}"),

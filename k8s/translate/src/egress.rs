@@ -51,7 +51,7 @@ pub(super) fn translate_egress(egress: &Egress, diagnostics: &mut Diagnostics) -
     .to_text();
     if rest.len() > PutEgress::REST_MAX {
         let allowed = format!(
-            "appliedTo, bandwidth and destinations together must not exceed {} bytes of JSON",
+            "at most {} bytes of JSON in appliedTo, bandwidth and destinations together",
             PutEgress::REST_MAX
         );
         diagnostics.reject_field("spec.appliedTo", &rest, allowed);
@@ -78,7 +78,7 @@ fn check_static_node(egress: &Egress, items: &[EgressItem], diagnostics: &mut Di
         diagnostics.warn(EventReason::AnnotationIgnored, text);
     } else if !annotations::is_object_name(node) {
         let text = format!(
-            "{field}: {node:?} is not allowed: {}; no Node will host the egress IP",
+            "{field}: {node:?} is not allowed; expected {}; no Node will host the egress IP",
             annotations::NAME_ALLOWED
         );
         diagnostics.warn(EventReason::AnnotationMalformed, text);
@@ -146,7 +146,7 @@ fn singular_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<Egres
     if pool.is_none() && spec.egress_ip.is_none() {
         diagnostics.reject_missing_field(
             "spec.egressIP",
-            "one of egressIP, externalIPPool, egressIPs and externalIPPools is required",
+            "one of egressIP, externalIPPool, egressIPs and externalIPPools",
         );
     }
     vec![EgressItem { pool, address }]
@@ -161,7 +161,7 @@ fn plural_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressI
             diagnostics.reject_field(
                 field,
                 held,
-                "must not be set together with egressIPs or externalIPPools",
+                "no value together with egressIPs or externalIPPools",
             );
         }
     }
@@ -193,7 +193,7 @@ fn plural_items(spec: &EgressSpec, diagnostics: &mut Diagnostics) -> Vec<EgressI
         if pool.is_empty() {
             diagnostics.reject_field(field, pool, "the name of an ExternalIPPool");
         } else if !seen.insert(pool) {
-            diagnostics.reject_field(field, pool, "each pool may be listed only once");
+            diagnostics.reject_field(field, pool, "each pool only once");
         }
         let text = ips.get(i).filter(|text| !text.is_empty());
         let address =
@@ -223,7 +223,7 @@ fn validate_items(field: &str, items: &[EgressItem], diagnostics: &mut Diagnosti
             diagnostics.reject_field(
                 format!("spec.egressIPs[{i}]"),
                 &address.to_string(),
-                "each address may be listed only once",
+                "each address only once",
             );
         }
     }

@@ -183,7 +183,7 @@ impl Layout {
             layout.is_partial = true;
             layout.warnings.push((
                 EventReason::AnnotationMalformed,
-                format!("the value is not allowed: {allowed}"),
+                format!("the value is not allowed; expected {allowed}"),
             ));
             Vec::new()
         });
@@ -426,7 +426,7 @@ pub(super) enum NetworkError {
     MisspeltType(Key, String),
     #[error("{0}: {1}")]
     Ipam(Key, #[source] holdfast_cni::Error),
-    #[error("ipam.pools of {key}: {value} is not allowed: {allowed}")]
+    #[error("ipam.pools of {key}: {value} is not allowed; expected {allowed}")]
     Pools {
         key: Key,
         value: String,

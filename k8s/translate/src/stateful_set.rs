@@ -152,7 +152,7 @@ fn check_ordinals(start: u32, replicas: u32, diagnostics: &mut Diagnostics) {
         );
     }
     if u64::from(start) + u64::from(replicas) > ORDINALS_END {
-        let allowed = format!("start + replicas must not exceed {ORDINALS_END}");
+        let allowed = format!("start + replicas of at most {ORDINALS_END}");
         diagnostics.reject_field("spec.ordinals.start", &start.to_string(), allowed);
     }
 }

@@ -157,8 +157,9 @@ impl Diagnostics {
             Ok(value) => Some(value),
             Err(Fault { value, allowed }) => {
                 let field = annotations::field_path(at, key);
-                let text =
-                    format!("{field}: {value:?} is not allowed: {allowed}; using {fallback_text}");
+                let text = format!(
+                    "{field}: {value:?} is not allowed; expected {allowed}; using {fallback_text}"
+                );
                 self.warn(EventReason::AnnotationMalformed, text);
                 fallback
             }
@@ -176,7 +177,7 @@ impl Diagnostics {
 
         if !is_reported {
             let Fault { value, allowed } = fault;
-            let text = format!("{field}: {value:?} is not allowed: {allowed}");
+            let text = format!("{field}: {value:?} is not allowed; expected {allowed}");
             self.warn(EventReason::AnnotationMalformed, text);
         }
     }
@@ -280,13 +281,13 @@ impl Diagnostics {
             if takes_values && written.values.is_empty() {
                 self.reject_missing_field(
                     format!("{at}.values"),
-                    format!("{} needs at least one value", written.operator),
+                    format!("at least one value for {}", written.operator),
                 );
             } else if !takes_values && let Some(first) = written.values.first() {
                 self.reject_field(
                     format!("{at}.values[0]"),
                     first,
-                    format!("{} takes no values", written.operator),
+                    format!("no values for {}", written.operator),
                 );
             }
             if written.key.is_empty() {

@@ -109,7 +109,7 @@ impl Call {
     pub fn field<T: DeserializeOwned>(&self, path: &[&str]) -> Result<T, Error> {
         let value = path.iter().fold(&self.config, |value, key| &value[key]);
         T::deserialize(value)
-            .map_err(|error| Code::InvalidConfiguration.not_allowed(&path.join("."), value, error))
+            .map_err(|error| Code::InvalidConfiguration.malformed(&path.join("."), value, &error))
     }
 
     /// The addresses that `prevResult` has on this interface of the sandbox, or on no particular

@@ -45,7 +45,19 @@ impl Code {
         value: impl fmt::Display,
         allowed: impl fmt::Display,
     ) -> Error {
-        self.because(format_args!("{field}: {value} is not allowed: {allowed}"))
+        self.because(format_args!(
+            "{field}: {value} is not allowed; expected {allowed}"
+        ))
+    }
+
+    /// An error about a value that cannot be deserialized. The cause says what was expected.
+    pub(crate) fn malformed(
+        self,
+        field: &str,
+        value: impl fmt::Display,
+        cause: &serde_json::Error,
+    ) -> Error {
+        self.because(format_args!("{field}: {value} is malformed: {cause}"))
     }
 }
 

@@ -77,7 +77,7 @@ impl Ipam {
     pub fn read(section: &Value) -> Result<Ipam, Error> {
         fn read<T: DeserializeOwned>(field: &str, value: &Value) -> Result<T, Error> {
             T::deserialize(value)
-                .map_err(|error| Code::InvalidConfiguration.not_allowed(field, value, error))
+                .map_err(|error| Code::InvalidConfiguration.malformed(field, value, &error))
         }
         let mut ipam = Ipam::default();
         for (key, value) in &read::<Map<String, Value>>("ipam", section)? {
@@ -85,7 +85,7 @@ impl Ipam {
             match key.as_str() {
                 "type" | "agentDir" => drop(read::<String>(field, value)?),
                 "ippools" if section.get("pools").is_some() => {
-                    let allowed = "ippools is another name for pools, so set only one of them";
+                    let allowed = "only one of pools and ippools, which is another name for it";
                     return Err(Code::InvalidConfiguration.not_allowed(field, value, allowed));
                 }
                 "pools" | "ippools" => ipam.pools = read(field, value)?,
@@ -93,7 +93,7 @@ impl Ipam {
                 "dns" => ipam.dns = read(field, value)?,
                 "resolvConf" => ipam.resolv_conf = read(field, value)?,
                 _ => {
-                    let allowed = "the keys are type, pools (or ippools), routes, dns, resolvConf and agentDir";
+                    let allowed = "one of the keys type, pools (or ippools), routes, dns, resolvConf and agentDir";
                     return Err(Code::UnsupportedField.not_allowed(field, value, allowed));
                 }
             }

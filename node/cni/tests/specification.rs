@@ -204,7 +204,7 @@ fn errors_have_the_code_of_the_specification_and_name_what_is_wrong() {
             json!({"cniVersion": "0.2.0"}),
             None,
             1,
-            "\"0.2.0\" is not allowed: 0.3.0, ",
+            "\"0.2.0\" is not allowed; expected 0.3.0, ",
         ),
         (
             "CHECK",
@@ -249,7 +249,7 @@ fn errors_have_the_code_of_the_specification_and_name_what_is_wrong() {
             json!({"ipam": {"pools": ["a"], "ippools": ["a"]}}),
             None,
             7,
-            "only one of them",
+            "only one of pools and ippools",
         ),
         (
             "ADD",

@@ -33,7 +33,7 @@ pub struct Bridge<'a> {
 pub enum ConflistError {
     #[error("not valid JSON: {0}")]
     Json(#[from] serde_json::Error),
-    #[error("{field}: {value} is not allowed: {allowed}")]
+    #[error("{field}: {value} is not allowed; expected {allowed}")]
     Field {
         field: String,
         value: Value,
@@ -225,7 +225,7 @@ mod tests {
             (
                 "cniVersion",
                 json!("1.0"),
-                "cniVersion: \"1.0\" is not allowed: 0.1.0, ",
+                "cniVersion: \"1.0\" is not allowed; expected 0.1.0, ",
             ),
             ("cniVersions", json!(["new"]), "cniVersions: [\"new\"]"),
             ("disableGC", json!(1), "disableGC: 1"),

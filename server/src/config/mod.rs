@@ -86,7 +86,7 @@ fn read_file(path: &Path) -> Result<Flags, Error> {
 
 fn invalid_option(key: &str, value: impl Display, allowed: &str) -> Error {
     Error::Config(format!(
-        "{key}: {value} is not allowed: {allowed} ({})",
+        "{key}: {value} is not allowed; expected {allowed} ({})",
         option_spellings(key)
     ))
 }
@@ -471,7 +471,11 @@ impl Flags {
             if self.kubernetes.is_none()
                 && let Some(given) = given
             {
-                return Err(invalid_option(key, given, "only with --kubernetes"));
+                return Err(invalid_option(
+                    key,
+                    given,
+                    "this option only with --kubernetes",
+                ));
             }
         }
 
@@ -495,7 +499,7 @@ impl Flags {
         };
 
         let allowed = match self.kubernetes {
-            None => "only with --kubernetes",
+            None => "this option only with --kubernetes",
             // In the wrong mode, two controllers would write the same objects.
             Some(Some(other)) if other != mode => {
                 "only the mode that --kubernetes has as its value"
@@ -600,7 +604,7 @@ impl Flags {
                 return Err(invalid_option(
                     "egress-gateway",
                     setting,
-                    "only with --kubernetes",
+                    "this option only with --kubernetes",
                 ));
             }
         }
@@ -841,11 +845,11 @@ mod tests {
             ),
             (
                 with(|flags| flags.status_rate = Some(ByteSize::mib(1))),
-                "status-rate: 1.0 MiB is not allowed: only with",
+                "status-rate: 1.0 MiB is not allowed; expected this option only with",
             ),
             (
                 with(|flags| flags.pace_tenants = Some(true)),
-                "pace-tenants: true is not allowed: only with",
+                "pace-tenants: true is not allowed; expected this option only with",
             ),
             (
                 with(|flags| flags.listen = Some("10.0.0.1:1".into())),

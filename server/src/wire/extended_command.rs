@@ -90,7 +90,7 @@ fn encode_float(float: &Float) -> v1::PutFloatingPod {
 
 fn parse_float(message: v1::PutFloatingPod) -> Result<Float, Invalid> {
     let Owner::Pod(pod) = parse_required(message.pod).within("pod")? else {
-        return Err(Invalid::new("pod.namespace", "", "must be set"));
+        return Err(Invalid::new("pod.namespace", "", "a value"));
     };
 
     let mut float = Float::default();

@@ -111,7 +111,7 @@ pub(crate) fn parse_each<M, T>(
 
 /// Unwraps a required field.
 pub fn required<M>(field: &str, message: Option<M>) -> Result<M, Invalid> {
-    message.ok_or_else(|| Invalid::new(field, "", "must be set"))
+    message.ok_or_else(|| Invalid::new(field, "", "a value"))
 }
 
 pub fn parse_required<T: Wire>(message: Option<T::Message>) -> Result<T, Invalid> {

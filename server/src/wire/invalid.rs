@@ -7,7 +7,7 @@ pub(super) const VALUE_MAX: usize = 256;
 
 /// A field of a message whose value is not allowed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{field}: {value:?} is not allowed: {allowed}")]
+#[error("{field}: {value:?} is not allowed; expected {allowed}")]
 pub struct Invalid {
     /// The field's path: `commands[3].put_pool.pool.name`.
     pub field: String,

@@ -422,7 +422,7 @@ fn refused(action: v1::command::Action) -> Invalid {
 #[test]
 fn a_command_without_an_action_is_named() {
     let read = Action::from_message(v1::Command::default());
-    assert_eq!(read, Err(invalid("action", "", "must be set")));
+    assert_eq!(read, Err(invalid("action", "", "a value")));
 }
 
 #[test]

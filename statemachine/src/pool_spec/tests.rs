@@ -470,7 +470,7 @@ fn malformed_subnets() {
         (" 10.0.0.1", "an IPv4 or IPv6 address, without spaces"),
         (
             "::ffff:10.0.0.1",
-            "it is an IPv4 address in IPv6 form: write 10.0.0.1",
+            "an IPv4 address that is not in IPv6 form: write 10.0.0.1",
         ),
         (
             "fe80::1%eth0",
@@ -520,7 +520,7 @@ fn malformed_ranges() {
         &["fe80::1%eth0-fe80::2"],
         ["spec.ipRanges[0].start", "fe80::1%eth0", without],
     );
-    let plain = "it is an IPv4 address in IPv6 form: write 10.0.0.2";
+    let plain = "an IPv4 address that is not in IPv6 form: write 10.0.0.2";
     refused(
         &["10.0.0.1-::ffff:10.0.0.2"],
         ["spec.ipRanges[0].end", "::ffff:10.0.0.2", plain],
@@ -651,7 +651,7 @@ fn malformed_cidrs() {
         let (_, _, allowed) = refusal(&pool(ExternalIpPool, "", &[text]));
         assert_eq!(
             allowed,
-            format!("it is an IPv4 network in IPv6 form{plain}")
+            format!("an IPv4 network that is not in IPv6 form{plain}")
         );
     }
 }

@@ -45,7 +45,9 @@ pub struct CertificateSpec {
 pub enum BadSubject {
     #[error("expected NAME={values}; NAME is a-z, 0-9 and -, and not ca or cluster-token")]
     Syntax { values: &'static str },
-    #[error("{0:?} is not allowed: the IP or DNS name that others connect to, without a port")]
+    #[error(
+        "{0:?} is not allowed; expected the IP or DNS name that others connect to, without a port"
+    )]
     Host(String),
     #[error("expected exactly one ORGANIZATION")]
     Organizations,

@@ -86,7 +86,7 @@ pub struct RecoverArgs {
     )]
     from: Option<PathBuf>,
     /// The replica's name, with --from [default: the first member by name]
-    #[arg(long, requires = "from", conflicts_with = "kubernetes", value_parser = member_name)]
+    #[arg(long, requires = "from", conflicts_with = "kubernetes", value_parser = parse_member_name)]
     name: Option<String>,
     /// The Pod whose data is kept
     #[arg(
@@ -123,7 +123,7 @@ pub struct RestoreArgs {
     #[arg(long, conflicts_with = "file")]
     partial: bool,
     /// The replica's name [default: the first member by name]
-    #[arg(long, conflicts_with = "kubernetes", value_parser = member_name)]
+    #[arg(long, conflicts_with = "kubernetes", value_parser = parse_member_name)]
     name: Option<String>,
     /// Allow a data directory that has a replica's data; its contents move to a subdirectory once
     /// the restore has succeeded
@@ -137,6 +137,10 @@ pub struct RestoreArgs {
 
 fn parse_address(text: &str) -> Result<String, wire::Invalid> {
     wire::host_and_port("address", text.to_owned())
+}
+
+fn parse_member_name(text: &str) -> Result<String, String> {
+    member_name(text).map_err(|allowed| format!("expected {allowed}"))
 }
 
 /// Runs `recover`.

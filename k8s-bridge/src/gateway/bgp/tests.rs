@@ -234,11 +234,11 @@ fn an_invalid_policy_is_reported_and_changes_no_node() {
     for (fields, expected) in [
         (
             json!({"localASN": 23_456}),
-            "spec.localASN: 23456 is not allowed: any ASN but",
+            "spec.localASN: 23456 is not allowed; expected any ASN but",
         ),
         (
             json!({"localASN": null}),
-            "spec.localASN: missing: an integer from 1 to 4294967295",
+            "spec.localASN: missing; expected an integer from 1 to 4294967295",
         ),
         (
             json!({"bgpPeers": [peer("10.0.0.1", -1)]}),
@@ -258,7 +258,7 @@ fn an_invalid_policy_is_reported_and_changes_no_node() {
         ),
         (
             json!({"nodeSelector": {"matchExpressions": [{"key": "a", "operator": "In"}]}}),
-            "In needs at least one",
+            "at least one value for In",
         ),
     ] {
         let invalid = policy("p", 0, "1", &fields);

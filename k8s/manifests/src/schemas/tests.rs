@@ -103,38 +103,38 @@ fn a_wrong_type_is_reported_once_with_the_allowed_values() {
         (
             Kind::StatefulSet,
             "spec: {replicas: '5', template: {}}",
-            r#"StatefulSet default/a: spec.replicas: "5" is not allowed: an integer, 0 or more"#,
+            r#"StatefulSet default/a: spec.replicas: "5" is not allowed; expected an integer, 0 or more"#,
         ),
         (
             Kind::Node,
             "status: {conditions: {}}",
-            "Node a: status.conditions: {} is not allowed: a list",
+            "Node a: status.conditions: {} is not allowed; expected a list",
         ),
         // Only in the schema.
         (
             Kind::StatefulSet,
             "spec: {serviceName: 5, template: {}}",
-            "StatefulSet default/a: spec.serviceName: 5 is not allowed: a string, in quotes",
+            "StatefulSet default/a: spec.serviceName: 5 is not allowed; expected a string, in quotes",
         ),
         (
             Kind::StatefulSet,
             "spec: {selector: [], template: {}}",
-            "StatefulSet default/a: spec.selector: [] is not allowed: an object",
+            "StatefulSet default/a: spec.selector: [] is not allowed; expected an object",
         ),
         (
             Kind::Pod,
             "spec: {containers: [{name: a, resources: {limits: {cpu: [1]}}}]}",
-            "Pod default/a: spec.containers[0].resources.limits.cpu: [1] is not allowed: a string or a number",
+            "Pod default/a: spec.containers[0].resources.limits.cpu: [1] is not allowed; expected a string or a number",
         ),
         (
             Kind::Pod,
             "spec: {hostPID: 'yes'}",
-            r#"Pod default/a: spec.hostPID: "yes" is not allowed: true or false"#,
+            r#"Pod default/a: spec.hostPID: "yes" is not allowed; expected true or false"#,
         ),
         (
             Kind::Pod,
             "spec: {terminationGracePeriodSeconds: 1.5}",
-            "Pod default/a: spec.terminationGracePeriodSeconds: 1.5 is not allowed: an integer",
+            "Pod default/a: spec.terminationGracePeriodSeconds: 1.5 is not allowed; expected an integer",
         ),
     ];
     for (kind, fields, expected) in cases {
@@ -188,7 +188,7 @@ fn a_lenient_reader_turns_schema_violations_into_notes() {
         [
             "ignored: -: document 1 (line 1): StatefulSet default/a: spec.replica is not a field of StatefulSet; did you \
              mean spec.replicas?",
-            "ignored: -: document 1 (line 1): StatefulSet default/a: spec.serviceName: 5 is not allowed: a string, in quotes",
+            "ignored: -: document 1 (line 1): StatefulSet default/a: spec.serviceName: 5 is not allowed; expected a string, in quotes",
         ]
     );
     // A field that Holdfast uses must still be valid.

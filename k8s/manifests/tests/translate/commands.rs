@@ -319,7 +319,7 @@ fn a_nodes_capacity_is_an_integer_or_the_default() {
         let text = node(&format!("node.antrea.io/max-egress-ips: '{value}'"), "");
         assert_eq!(put_node(&text).capacity, None, "{value}");
         let warning = format!(
-            "Node node: metadata.annotations[node.antrea.io/max-egress-ips]: {value:?} is not allowed: an integer; \
+            "Node node: metadata.annotations[node.antrea.io/max-egress-ips]: {value:?} is not allowed; expected an integer; \
              using the default capacity"
         );
         assert_eq!(warnings(&text), [warning]);

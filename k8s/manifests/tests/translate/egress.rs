@@ -109,19 +109,19 @@ fn each_wrong_form_is_refused_by_field() {
         ),
         (
             "egressIP: 1.1.1.1, egressIPs: [1.1.1.2]",
-            r#"spec.egressIP | "1.1.1.1" | must not be set together with egressIPs"#,
+            r#"spec.egressIP | "1.1.1.1" | no value together with egressIPs"#,
         ),
         (
             "egressIP: 1.1.1.1, externalIPPools: [p]",
-            r#"spec.egressIP | "1.1.1.1" | must not be set together with"#,
+            r#"spec.egressIP | "1.1.1.1" | no value together with"#,
         ),
         (
             "externalIPPool: p, externalIPPools: [q]",
-            r#"spec.externalIPPool | "p" | must not be set together with"#,
+            r#"spec.externalIPPool | "p" | no value together with"#,
         ),
         (
             "externalIPPool: p, egressIPs: [1.1.1.1]",
-            r#"spec.externalIPPool | "p" | must not be set together with"#,
+            r#"spec.externalIPPool | "p" | no value together with"#,
         ),
         (
             "egressIPs: ['']",
@@ -133,7 +133,7 @@ fn each_wrong_form_is_refused_by_field() {
         ),
         (
             "egressIPs: [1.1.1.1, 1.1.1.1]",
-            r#"spec.egressIPs[1] | "1.1.1.1" | each address may be listed only once"#,
+            r#"spec.egressIPs[1] | "1.1.1.1" | each address only once"#,
         ),
         (
             "externalIPPools: [p], egressIPs: [1.1.1.1, 1.1.1.2]",
@@ -141,7 +141,7 @@ fn each_wrong_form_is_refused_by_field() {
         ),
         (
             "externalIPPools: [p, p]",
-            r#"spec.externalIPPools[1] | "p" | each pool may be listed only once"#,
+            r#"spec.externalIPPools[1] | "p" | each pool only once"#,
         ),
         (
             "externalIPPools: [p, '']",
@@ -153,7 +153,7 @@ fn each_wrong_form_is_refused_by_field() {
         ),
         (
             "egressIP: 1.1.1.1, bandwidth: {rate: 1M}",
-            "spec.bandwidth.burst | nothing | it is required",
+            "spec.bandwidth.burst | nothing | a value",
         ),
         ("egressIP: 5", "spec.egressIP | 5 | a string, in quotes"),
         (
@@ -184,7 +184,7 @@ fn a_static_node_needs_a_name_and_an_egress_without_a_pool() {
     assert_eq!(
         warned("a,b", "egressIP: 1.1.1.1"),
         format!(
-            "{field}: \"a,b\" is not allowed: lower-case letters, digits, '-' and '.', beginning and \
+            "{field}: \"a,b\" is not allowed; expected lower-case letters, digits, '-' and '.', beginning and \
              ending with a letter or digit, at most 253 characters; no Node will host the egress IP"
         )
     );

@@ -22,7 +22,7 @@ fn invalid_annotations_without_a_safe_default_are_rejected() {
         ),
         (
             "ipam.antrea.io/ippools: 'a,a'",
-            r#"ippools] | "a" | each pool may be listed only once"#,
+            r#"ippools] | "a" | each pool only once"#,
         ),
         (
             "ipam.antrea.io/pod-ips: '10.0.0.1,x'",
@@ -30,7 +30,7 @@ fn invalid_annotations_without_a_safe_default_are_rejected() {
         ),
         (
             "ipam.antrea.io/pod-ips: '10.0.0.1,10.0.0.1'",
-            r#"pod-ips] | "10.0.0.1" | each address may be listed only once"#,
+            r#"pod-ips] | "10.0.0.1" | each address only once"#,
         ),
     ];
     for (annotation, expected) in of_template {
@@ -64,7 +64,7 @@ fn out_of_range_replicas_and_ordinals_are_rejected() {
     let text = set("", "", "  replicas: 2\n  ordinals: {start: 2147483647}");
     assert_refused(
         &text,
-        &[r#"spec.ordinals.start | "2147483647" | start + replicas must not exceed 2147483648"#],
+        &[r#"spec.ordinals.start | "2147483647" | start + replicas of at most 2147483648"#],
     );
     assert_eq!(
         reserve(&set(
@@ -212,7 +212,7 @@ fn ranges() {
     );
     assert_refused(
         &external_pool(range),
-        &["spec.nodeSelector | nothing | it is required"],
+        &["spec.nodeSelector | nothing | a value"],
     );
     let overlapping =
         format!("ipRanges: [{{cidr: 10.0.0.0/25}}, {{cidr: 10.0.0.64/26}}], {subnet}");
@@ -229,7 +229,7 @@ fn selectors() {
         ),
         (
             "{key: k, operator: In}",
-            "[0].values | nothing | In needs at least one value",
+            "[0].values | nothing | at least one value for In",
         ),
         (
             "{key: k, operator: NotIn, values: []}",
@@ -237,13 +237,13 @@ fn selectors() {
         ),
         (
             "{key: k, operator: Exists, values: [a]}",
-            r#"[0].values[0] | "a" | Exists takes no values"#,
+            r#"[0].values[0] | "a" | no values for Exists"#,
         ),
         (
             "{key: '', operator: Exists}",
             r#"[0].key | "" | a label key"#,
         ),
-        ("{operator: Exists}", "[0].key | nothing | it is required"),
+        ("{operator: Exists}", "[0].key | nothing | a value"),
     ];
     for (expression, expected) in cases {
         let selector = format!("{{matchExpressions: [{expression}]}}");

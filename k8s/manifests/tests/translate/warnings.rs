@@ -91,7 +91,7 @@ fn an_invalid_option_does_not_block_the_rest_of_the_object() {
             "  replicas: 5",
         );
         let expected = format!(
-            "StatefulSet db/pg: metadata.annotations[holdfast.dev/{name}]: {value:?} is not allowed: {expected}"
+            "StatefulSet db/pg: metadata.annotations[holdfast.dev/{name}]: {value:?} is not allowed; expected {expected}"
         );
         assert_eq!(warnings(&text), [expected]);
         let spec = reserve(&text).spec;
