@@ -120,20 +120,26 @@ pub fn main() -> ExitCode {
         .build()
     {
         Ok(runtime) => runtime,
-        Err(error) => return report_exit(Err(Failure::from(error))),
+        Err(error) => return report_exit(Err(Failure::from(error)), false),
     };
+
+    let is_client = matches!(verb, Some(Verb::Ask(_)));
     let result = runtime.block_on(run(verb));
     // Tasks in the background must not keep the process alive.
     runtime.shutdown_background();
-    report_exit(result)
+    report_exit(result, is_client)
 }
 
-fn report_exit(result: Result<(), Failure>) -> ExitCode {
+/// `is_client` is false for the subcommands whose `--kubernetes` selects no controller.
+fn report_exit(result: Result<(), Failure>, is_client: bool) -> ExitCode {
     match result {
         Ok(()) | Err(Failure::Closed) => ExitCode::SUCCESS,
         Err(failure) => {
             commands::eprint_lines(format_args!("{}: {failure}", plugin::command_name()));
             command_line::print_failure_tip();
+            if is_client && let Failure::Client(error) = &failure {
+                command_line::print_endpoint_tip(error);
+            }
             ExitCode::from(failure.exit_code())
         }
     }

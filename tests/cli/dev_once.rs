@@ -27,9 +27,11 @@ fn the_examples_show_blocks_waits_and_egresses_without_a_node() {
         "a block and its headroom: {kafka}"
     );
     let redis = ran.line("cache/redis");
+    assert!(redis.contains("Pending"), "{redis}");
+    let wait = ran.line("cache/redis waits");
     assert!(
-        redis.contains("Pending") && redis.contains("12 needed, 16 free, largest free run 8"),
-        "{redis}"
+        wait.contains("12 needed, 16 free, largest free run 8"),
+        "{wait}"
     );
     let lab = ran.line("lab-tests");
     assert!(

@@ -26,6 +26,7 @@ mod invalid_annotations;
 mod limits;
 mod logs;
 mod manifests;
+mod mistakes;
 mod networks;
 mod overload;
 mod preflight;

@@ -309,7 +309,7 @@ fn a_named_owner_gets_one_address_and_a_history() {
         dev.holdfast(&["grant", "release", "vm"])
             .expect(0)
             .out
-            .contains("it holds no address")
+            .contains("no named owner of that name exists")
     );
     let history = dev.holdfast(&["history", "--owner", "vm"]).expect(0).out;
     assert!(

@@ -12,10 +12,15 @@ mod tips;
 mod values;
 mod variables;
 
+use std::error::Error;
 use std::ffi::OsString;
 
 use clap::error::ContextValue;
 use clap::{ArgMatches, Command};
+use holdfast_api::ClientError;
+use holdfast_api::host::BadHost;
+use holdfast_server::path::BadPath;
+use holdfast_statemachine::address::BadAddress;
 
 pub use values::checked;
 
@@ -29,7 +34,8 @@ pub fn parse_args(mut command: Command) -> ArgMatches {
     let parsed = command.try_get_matches_from_mut(&words);
     let parsed =
         parsed.and_then(|matches| tips::refuse_verb_as_owner(&matches, &words).map(|()| matches));
-    let matches = parsed.unwrap_or_else(|error| exit_with_error(&tips::add_tip(error, &typed)));
+    let matches =
+        parsed.unwrap_or_else(|error| exit_with_error(&tips::add_tip(error, &command, &typed)));
 
     variables::unused_variable_warnings(&command, matches.subcommand_name())
         .iter()
@@ -41,6 +47,14 @@ pub fn parse_args(mut command: Command) -> ArgMatches {
 pub fn print_failure_tip() {
     let typed: Vec<OsString> = std::env::args_os().collect();
     if let Some(tip) = tips::tip_for_failure(&typed) {
+        eprint_line(format_args!("  tip: {tip}"));
+    }
+}
+
+/// After a client's call has failed, prints a tip if it may have gone to the wrong place.
+pub fn print_endpoint_tip(error: &ClientError) {
+    let typed: Vec<OsString> = std::env::args_os().collect();
+    if let Some(tip) = tips::tip_for_default_endpoints(error, &typed) {
         eprint_line(format_args!("  tip: {tip}"));
     }
 }
@@ -57,6 +71,14 @@ pub fn exit_with_error(error: &clap::Error) -> ! {
             text = text.replace(argument, &argument.replace('\n', "\\n"));
         }
     }
+
+    // These only name what is allowed. Right after "invalid value", that reads as what is wrong.
+    if let Some(cause) = error.source()
+        && (cause.is::<BadAddress>() || cause.is::<BadHost>() || cause.is::<BadPath>())
+    {
+        text = text.replacen(&format!("': {cause}"), &format!("': expected {cause}"), 1);
+    }
+
     eprint_lines(text.trim_end());
     std::process::exit(error.exit_code())
 }

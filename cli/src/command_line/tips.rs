@@ -4,13 +4,15 @@ use std::ffi::OsString;
 
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{ArgMatches, Error};
-use holdfast_api::escape;
+use clap::{ArgMatches, Command, Error};
+use holdfast_api::{ClientError, escape};
+use holdfast_k8s_translate::split_pod_name;
 
+use crate::commands::{DEFAULT_ENDPOINTS, ENDPOINTS_VARIABLE};
 use crate::plugin::command_name;
 
 /// Subcommands and flags of other tools, or in the wrong place, each with a tip.
-const WORD_TIPS: [(&[&str], &str); 26] = [
+const WORD_TIPS: [(&[&str], &str); 25] = [
     (
         &["drain", "cordon"],
         "`holdfast drain NODE` moves the egress IPs off a Node",
@@ -29,10 +31,6 @@ const WORD_TIPS: [(&[&str], &str); 26] = [
         "declare objects with kubectl or, without Kubernetes, with `holdfast apply -f FILE`",
     ),
     (&["--mode"], "only serve, dev and preflight have --mode"),
-    (
-        &["get", "list", "ls"],
-        "the noun comes first, as in `holdfast pool list` and `holdfast egress get NAME`",
-    ),
     (
         &["describe", "explain", "show"],
         "`holdfast explain NAME` describes an object",
@@ -113,7 +111,7 @@ const VERBS: [&str; 7] = [
 ];
 
 /// Adds a tip to an error, if there is one.
-pub fn add_tip(mut error: Error, words: &[OsString]) -> Error {
+pub fn add_tip(mut error: Error, command: &Command, words: &[OsString]) -> Error {
     let context = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),
         _ => None,
@@ -128,6 +126,7 @@ pub fn add_tip(mut error: Error, words: &[OsString]) -> Error {
                 .and_then(|word| {
                     tip_for_deletion(word, words)
                         .or_else(|| tip_for_phrase(word, words))
+                        .or_else(|| tip_for_reading(word, command, words))
                         .or_else(|| tip_for_word(word))
                         .or_else(|| tip_for_missing_equals(word, words))
                         .or_else(|| tip_for_namespace(error.kind(), word, words))
@@ -163,6 +162,30 @@ pub fn add_tip(mut error: Error, words: &[OsString]) -> Error {
 fn tip_for_word(word: &str) -> Option<String> {
     let (_, tip) = WORD_TIPS.iter().find(|(words, _)| words.contains(&word))?;
     Some((*tip).to_owned())
+}
+
+/// For kubectl's `get` and its synonyms, before a noun or after one that lacks them.
+fn tip_for_reading(word: &str, command: &Command, words: &[OsString]) -> Option<String> {
+    if !["get", "list", "ls"].contains(&word) {
+        return None;
+    }
+
+    let mut earlier = words.iter().skip(1).take_while(|typed| *typed != word);
+    let Some(noun) = earlier.find_map(|typed| command.find_subcommand(typed)) else {
+        let tip = "the noun comes first, as in `holdfast pool list` and `holdfast egress get NAME`";
+        return Some(tip.to_owned());
+    };
+
+    let name = noun.get_name();
+    let has_verb = |verb| noun.find_subcommand(verb).is_some();
+    match (has_verb("list"), has_verb("get")) {
+        (true, false) if word == "get" && name != "member" => Some(format!(
+            "use `holdfast {name} list`, or for one object `holdfast explain NAME`"
+        )),
+        (true, _) => Some(format!("use `holdfast {name} list`")),
+        (false, true) => Some(format!("use `holdfast {name} get`")),
+        (false, false) => None,
+    }
 }
 
 fn find_word_after<'a>(previous: &str, words: &'a [OsString]) -> Option<&'a str> {
@@ -254,6 +277,26 @@ pub fn tip_for_failure(words: &[OsString]) -> Option<String> {
         .then(|| format!("if {value} is the controller's StatefulSet, write --kubernetes={value}"))
 }
 
+/// The tip for a client that has fallen back to the default endpoints, and found no replica there.
+pub fn tip_for_default_endpoints(error: &ClientError, words: &[OsString]) -> Option<String> {
+    let ClientError::Unreachable { tried } = error else {
+        return None;
+    };
+
+    let is_default = |(endpoint, _): &(String, String)| DEFAULT_ENDPOINTS.contains(&&**endpoint);
+    let is_flag = |word: &OsString| word.to_string_lossy().starts_with("--endpoints");
+    let is_chosen = words.iter().any(is_flag) || std::env::var_os(ENDPOINTS_VARIABLE).is_some();
+    if is_chosen || !tried.iter().all(is_default) {
+        return None;
+    }
+
+    Some(
+        "these are the default endpoints. For a controller in a cluster, add --kubernetes; \
+         to try Holdfast on this machine, start `holdfast dev --example`"
+            .to_owned(),
+    )
+}
+
 fn resembles_dns_label(text: &str) -> bool {
     let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     text.starts_with(is_alphanumeric) && text.chars().all(|c| is_alphanumeric(c) || c == '-')
@@ -271,16 +314,22 @@ fn tip_for_history(value: &str) -> Option<String> {
     }
 
     let name = escape::line(value);
-    Some(if name.contains('/') {
-        format!(
-            "for a StatefulSet, use `holdfast history --reservation {name} --ordinal N`; \
-                 otherwise --pod or --ipam-claim"
-        )
-    } else {
-        format!(
+    let Some((namespace, own_name)) = name.split_once('/') else {
+        return Some(format!(
             "for an Egress, use `holdfast history --egress {name}`; \
-                 otherwise --node, --owner, --pod or --reservation"
-        )
+             otherwise --node, --owner, --pod or --reservation"
+        ));
+    };
+
+    Some(match split_pod_name(own_name) {
+        Some((set, ordinal)) => format!(
+            "for the Pod of a StatefulSet, use `holdfast history --reservation {namespace}/{set} \
+             --ordinal {ordinal}`; otherwise --pod or --ipam-claim"
+        ),
+        None => format!(
+            "for a StatefulSet, use `holdfast history --reservation {name} --ordinal N`; \
+             otherwise --pod or --ipam-claim"
+        ),
     })
 }
 
@@ -318,4 +367,19 @@ pub fn refuse_verb_as_owner(matches: &ArgMatches, words: &[OsString]) -> Result<
         )),
         None => Ok(()),
     }
+}
+
+#[test]
+fn only_the_default_endpoints_suggest_kubernetes() {
+    let tip = |endpoint: &str, word: &str| {
+        let tried = vec![(endpoint.to_owned(), "refused".to_owned())];
+        tip_for_default_endpoints(&ClientError::Unreachable { tried }, &[word.into()])
+    };
+
+    assert!(tip(DEFAULT_ENDPOINTS[0], "status").is_some_and(|tip| tip.contains("--kubernetes")));
+    assert_eq!(
+        tip(DEFAULT_ENDPOINTS[0], "--endpoints=127.0.0.1:7601"),
+        None
+    );
+    assert_eq!(tip("holdfast-0:7601", "--kubernetes"), None);
 }

@@ -10,6 +10,7 @@ use holdfast_server::wire::Wire;
 use holdfast_statemachine::command::{Gone, ObjectId, Sweep};
 use holdfast_statemachine::{Action, Name, Revision, Source};
 
+use super::apply_text::reword_reservations;
 use super::arguments::ClientArguments;
 use super::input::Input;
 use super::output;
@@ -190,6 +191,9 @@ pub async fn run(
     let floating = input.list_floating_actions(&declared);
     results.extend(target.declare(&source, &floating).await?);
 
+    if arguments.is_table_output() {
+        reword_reservations(&actions, &mut results);
+    }
     target.print_outcome(arguments.output, &results, |result| {
         input.format_rejection(result)
     })

@@ -22,7 +22,7 @@ use crate::plugin::is_plugin;
 pub const DEFAULT_ENDPOINTS: [&str; 3] = ["127.0.0.1:7601", "127.0.0.1:7602", "127.0.0.1:7603"];
 
 /// The endpoints variable. `--kubernetes` overrides it, so clap must not treat it as `--endpoints`.
-const ENDPOINTS_VARIABLE: &str = "HOLDFAST_ENDPOINTS";
+pub const ENDPOINTS_VARIABLE: &str = "HOLDFAST_ENDPOINTS";
 /// The StatefulSet that `deploy` installs.
 const DEFAULT_STATEFUL_SET: &str = "holdfast/holdfast";
 

@@ -279,6 +279,15 @@ pub async fn fetch_and_print(
     let found = match &answer {
         Ok(answer) => answer.items.as_slice(),
         Err(ClientError::NotFound { .. }) => &[],
+        // The user has written no field of this name.
+        Err(ClientError::Invalid {
+            field,
+            value,
+            allowed,
+        }) if field == "what" => {
+            let why = format!("{value:?} is not allowed; expected {allowed}");
+            return Err(Failure::Usage(holdfast_api::escape::line(why)));
+        }
         Err(_) => return answer.map(drop).map_err(Failure::from),
     };
 

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod address_syntax;
 mod apply;
+mod apply_text;
 mod arguments;
 mod backup_file;
 mod bug_report;
@@ -49,7 +50,7 @@ mod watch;
 use clap::{Args, Subcommand};
 use holdfast_server::wire::words::list_ineligible_reasons;
 
-pub use arguments::{DEFAULT_ENDPOINTS, ReadOptions, merge_flag};
+pub use arguments::{DEFAULT_ENDPOINTS, ENDPOINTS_VARIABLE, ReadOptions, merge_flag};
 pub use egress::fetch as fetch_egresses;
 pub use explain::format_explanation as explanation;
 pub use export::fetch as fetch_export;

@@ -24,6 +24,23 @@ impl Table {
             .push(cells.into_iter().map(holdfast_api::escape::line).collect());
     }
 
+    /// The table without the columns of these headers.
+    pub fn without_columns(mut self, omitted: &[&str]) -> Table {
+        for header in omitted {
+            if let Some(column) = self.headers.iter().position(|known| known == header) {
+                for line in self.lines.iter_mut().chain([&mut self.headers]) {
+                    line.remove(column);
+                }
+            }
+        }
+        self
+    }
+
+    /// Whether it has only headers.
+    pub fn is_empty(&self) -> bool {
+        self.lines.is_empty()
+    }
+
     /// The width of each column, at least that in `before`.
     pub fn column_widths(&self, before: &[usize]) -> Vec<usize> {
         let width = |column: usize| {

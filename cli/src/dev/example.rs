@@ -1,6 +1,7 @@
 //! Embeds `deploy/examples` in the binary, for `holdfast dev --example`.
 
 use std::io;
+use std::path::PathBuf;
 
 use tempfile::TempDir;
 
@@ -29,6 +30,19 @@ pub fn unpack() -> io::Result<TempDir> {
         .iter()
         .try_for_each(|(name, text)| std::fs::write(directory.path().join(name), text))?;
     Ok(directory)
+}
+
+/// Whether the paths are one directory with the examples as they are shipped, and nothing else.
+pub fn is_unedited(paths: &[PathBuf]) -> bool {
+    let [directory] = paths else {
+        return false;
+    };
+
+    let is_there = |(name, text): &(&str, &str)| {
+        std::fs::read_to_string(directory.join(name)).is_ok_and(|found| found == *text)
+    };
+    std::fs::read_dir(directory).is_ok_and(|entries| entries.count() == FILES.len())
+        && FILES.iter().all(is_there)
 }
 
 #[test]

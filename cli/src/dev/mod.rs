@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_api::host::HostPort;
-use holdfast_api::{Client, ClientError, v1};
+use holdfast_api::{Client, ClientError, escape, v1};
 use holdfast_bridge::session::Options;
 use holdfast_server::config::Mode;
 use holdfast_server::logging;
@@ -187,7 +187,9 @@ impl DevRun {
                 counted(applied.objects as u64, "object", "objects")
             ))?;
             let shown = Overview::read(&self.client).await?;
-            shown.print(&self.client).await?;
+            shown
+                .print(&self.client, example::is_unedited(&args.paths))
+                .await?;
             if !args.once {
                 shown.print_suggestions(addresses, &args.paths)?;
             }
@@ -317,19 +319,26 @@ impl Overview {
         let all = v1::ListFloatingIpsRequest::default();
         let (_, floating_ips) = commands::fetch_floating_ips(client, &all, reading).await?;
 
-        let mut tables = vec![
-            ("POOLS", commands::build_table(&pools).to_string()),
+        // `pool list` and `reservation list` have the other columns, which no terminal has room for.
+        let pool_details = ["KEPT", "LARGEST-FREE-RUN", "COOLING", "HEADROOM", "TOTAL"];
+        let tables = [
+            ("FLOATING IPS", commands::build_table(&floating_ips)),
+            ("EGRESSES", commands::build_table(&egresses)),
             (
                 "RESERVATIONS",
-                commands::build_table(&reservations).to_string(),
+                commands::build_table(&reservations).without_columns(&["WAITING"]),
             ),
-            ("NODES", commands::build_table(&nodes).to_string()),
-            ("EGRESSES", commands::build_table(&egresses).to_string()),
+            (
+                "POOLS",
+                commands::build_table(&pools).without_columns(&pool_details),
+            ),
+            ("NODES", commands::build_table(&nodes)),
         ];
-        if !floating_ips.is_empty() {
-            let table = commands::build_table(&floating_ips).to_string();
-            tables.push(("FLOATING IPS", table));
-        }
+        let tables = tables
+            .into_iter()
+            .filter(|(_, table)| !table.is_empty())
+            .map(|(title, table)| (title, table.to_string()))
+            .collect();
 
         Ok(Overview {
             has_floating_ips: !floating_ips.is_empty(),
@@ -340,25 +349,43 @@ impl Overview {
         })
     }
 
-    /// Prints the tables, then explains each egress IP that has no Node.
-    async fn print(&self, client: &Client) -> Result<(), Failure> {
+    /// Prints the tables, then explains each reservation that waits and each egress IP that has no
+    /// Node.
+    async fn print(&self, client: &Client, is_example: bool) -> Result<(), Failure> {
         for (title, table) in &self.tables {
             print_lines(format_args!("{title}\n{table}\n"))?;
         }
-        let addresses = self.egresses.iter().flat_map(|egress| &egress.addresses);
-        for address in addresses
-            .filter(|it| it.state == "Unplaced")
-            .filter_map(|it| it.address.as_ref())
-        {
-            let answer =
-                commands::fetch_explanations(client, address, "Address", ReadOptions::default())
-                    .await?;
-            answer
-                .items
-                .iter()
-                .try_for_each(|it| print_lines(format_args!("{}\n", commands::explanation(it))))?;
+
+        let mut faults = Vec::new();
+        for reservation in &self.reservations {
+            if let Some(wait) = &reservation.waiting {
+                let v1::Reservation {
+                    namespace, name, ..
+                } = reservation;
+                faults.push(escape::line(format_args!(
+                    "{namespace}/{name} waits: {}",
+                    wait.text
+                )));
+            }
         }
-        Ok(())
+
+        let addresses = self.egresses.iter().flat_map(|egress| &egress.addresses);
+        let unplaced = addresses.filter(|placement| placement.state == "Unplaced");
+        for address in unplaced.filter_map(|placement| placement.address.as_ref()) {
+            let reading = ReadOptions::default();
+            let answer = commands::fetch_explanations(client, address, "Address", reading).await?;
+            faults.extend(answer.items.iter().map(commands::explanation));
+        }
+
+        if faults.is_empty() {
+            return Ok(());
+        }
+        let remark = if is_example {
+            " (the example has these on purpose, to show how they are explained)"
+        } else {
+            ""
+        };
+        print_lines(format_args!("PROBLEMS{remark}\n{}\n", faults.join("\n")))
     }
 
     /// Suggests subcommands to try from another terminal.

@@ -132,8 +132,18 @@ fn encode_rejection(rejection: &Rejection) -> v1::Reason {
     }
 }
 
-fn encode_note(note: &Note) -> v1::Reason {
+fn encode_note(action: &Action, note: &Note) -> v1::Reason {
+    let is_of_named_owner = matches!(action, Action::ReleaseGrant(release) if matches!(release.owner, OwnerRef::Named(_)));
+
     match note {
+        // A Pod or an Egress of that name may well hold an address.
+        Note::NotHeld {
+            held_by_uid: None, ..
+        } if is_of_named_owner => new_reason(
+            "NotHeld",
+            &"no named owner of that name exists: nothing changed; the IPs of a Pod, a StatefulSet \
+              or an Egress are released by deleting it",
+        ),
         Note::NotHeld {
             held_by_uid: None, ..
         } => new_reason("NotHeld", &"it holds no address: nothing changed"),
@@ -221,7 +231,11 @@ pub fn result(
             waiting: outcome.waiting.iter().map(waiting).collect(),
             granted: outcome.granted.iter().map(encode_granted).collect(),
             moves: outcome.moves.iter().map(encode_move).collect(),
-            notes: outcome.notes.iter().map(encode_note).collect(),
+            notes: outcome
+                .notes
+                .iter()
+                .map(|note| encode_note(action, note))
+                .collect(),
             ..v1::CommandResult::default()
         },
     };
