@@ -32,6 +32,7 @@ pub use watch::Watch;
 use crate::v1;
 use crate::v1::agent_client::AgentClient;
 use crate::v1::cluster_client::ClusterClient;
+use crate::v1::cluster_extension_client::ClusterExtensionClient;
 use crate::v1::failure::Reason;
 use crate::v1::gateway_client::GatewayClient;
 use crate::v1::ledger_client::LedgerClient;
@@ -227,6 +228,13 @@ impl Client {
     /// The endpoints, as given.
     pub fn endpoints(&self) -> impl Iterator<Item = &str> {
         self.endpoints.iter().map(|endpoint| endpoint.name.as_str())
+    }
+
+    /// Makes the next call begin at the endpoint after the one that answered last. A stale read
+    /// succeeds at a replica that is cut off, so only its caller can decide to move on.
+    pub fn prefer_next_endpoint(&self) {
+        let next = (self.preferred.load(Ordering::Relaxed) + 1) % self.endpoints.len();
+        self.preferred.store(next, Ordering::Relaxed);
     }
 
     /// Proposes commands. A proposal that may have arrived is not retried: the error is
@@ -566,6 +574,8 @@ calls! {
     /// The status of the first replica that answers. To ask a certain replica, create a client with
     /// only its endpoint.
     status(StatusRequest) -> StatusResponse, cluster, Never;
+    /// What the status lacks, from the first replica that answers. Releases before 0.7.0 fail it.
+    status_details(StatusDetailsRequest) -> StatusDetailsResponse, cluster_extension, Never;
     /// Lists the members.
     member_list(MemberListRequest) -> MemberListResponse, cluster, Read;
     /// Adds an empty replica as a learner.
@@ -623,6 +633,10 @@ fn ledger(channel: Channel) -> LedgerClient<Channel> {
 
 fn ledger_extension(channel: Channel) -> LedgerExtensionClient<Channel> {
     LedgerExtensionClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
+}
+
+fn cluster_extension(channel: Channel) -> ClusterExtensionClient<Channel> {
+    ClusterExtensionClient::new(channel)
 }
 
 fn agent(channel: Channel) -> AgentClient<Channel> {

@@ -10,6 +10,7 @@ use holdfast_server::wire::Wire;
 use holdfast_statemachine::command::{Gone, ObjectId, Sweep};
 use holdfast_statemachine::{Action, Name, Revision, Source};
 
+use super::apply_text::reword_reservations;
 use super::arguments::ClientArguments;
 use super::input::Input;
 use super::output;
@@ -46,7 +47,7 @@ pub struct ApplyArgs {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("{}", .0.allowed)]
+#[error("expected {}", .0.allowed)]
 struct BadSetName(#[source] holdfast_server::wire::Invalid);
 
 fn parse_set_name(text: &str) -> Result<String, BadSetName> {
@@ -190,6 +191,9 @@ pub async fn run(
     let floating = input.list_floating_actions(&declared);
     results.extend(target.declare(&source, &floating).await?);
 
+    if arguments.is_table_output() {
+        reword_reservations(&actions, &mut results);
+    }
     target.print_outcome(arguments.output, &results, |result| {
         input.format_rejection(result)
     })

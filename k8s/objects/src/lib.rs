@@ -31,6 +31,7 @@ mod node;
 mod object_ref;
 pub mod opaque_fields;
 mod pod;
+mod pod_keys;
 mod pool;
 pub mod problem;
 pub mod reasons;
@@ -55,6 +56,7 @@ pub use namespace::Namespace;
 pub use network::Network;
 pub use node::{Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, Taint};
 pub use pod::{FLOATING_IP_GATE, POD_NAME_LABEL, Pod, PodIp, PodProgress, PodSpec, PodStatus};
+pub use pod_keys::PodKeys;
 pub use pool::{ExternalIpPool, ExternalIpPoolSpec, IpPool, IpPoolSpec, IpRange, SubnetInfo};
 pub use selector::{LabelSelector, LabelSelectorRequirement};
 pub use stateful_set::{
@@ -302,7 +304,7 @@ fn to_field_problem(
         .and_then(|rest| rest.strip_suffix('`'))
     {
         push_field(&mut path, field);
-        return FieldProblem::missing(&object, path, "it is required");
+        return FieldProblem::missing(&object, path, "a value");
     }
     let expected = message
         .split_once(", expected ")
@@ -324,15 +326,11 @@ mod tests {
     #[test]
     fn a_wrong_type_is_reported_with_the_value_and_the_allowed_values() {
         let cases = [
-            (
-                Kind::Node,
-                json!({}),
-                ("metadata", "nothing", "it is required"),
-            ),
+            (Kind::Node, json!({}), ("metadata", "nothing", "a value")),
             (
                 Kind::Node,
                 json!({"metadata": {}}),
-                ("metadata.name", "nothing", "it is required"),
+                ("metadata.name", "nothing", "a value"),
             ),
             (
                 Kind::Node,
@@ -376,7 +374,7 @@ mod tests {
             (
                 Kind::Egress,
                 json!({"metadata": {"name": "a"}, "spec": {"egressIP": "1.1.1.1"}}),
-                ("spec.appliedTo", "nothing", "it is required"),
+                ("spec.appliedTo", "nothing", "a value"),
             ),
         ];
         for (kind, value, (field, held, allowed)) in cases {

@@ -9,6 +9,7 @@ use holdfast_statemachine::command::{Operator, Requirement, Selector};
 use holdfast_statemachine::{Action, Name};
 
 use super::annotations::{self, Fault, Site};
+use super::labels;
 use super::translated::{Extension, Translated, Warning};
 
 /// Collects the problems and warnings of one object, so that all of them are reported at once.
@@ -153,8 +154,9 @@ impl Diagnostics {
             Ok(value) => Some(value),
             Err(Fault { value, allowed }) => {
                 let field = annotations::field_path(at, key);
-                let text =
-                    format!("{field}: {value:?} is not allowed: {allowed}; using {fallback_text}");
+                let text = format!(
+                    "{field}: {value:?} is not allowed; expected {allowed}; using {fallback_text}"
+                );
                 self.warn(EventReason::AnnotationMalformed, text);
                 fallback
             }
@@ -172,7 +174,7 @@ impl Diagnostics {
 
         if !is_reported {
             let Fault { value, allowed } = fault;
-            let text = format!("{field}: {value:?} is not allowed: {allowed}");
+            let text = format!("{field}: {value:?} is not allowed; expected {allowed}");
             self.warn(EventReason::AnnotationMalformed, text);
         }
     }
@@ -210,6 +212,25 @@ impl Diagnostics {
                 &set.spec.template.metadata.annotations,
                 Site::PodTemplate,
             );
+        }
+    }
+
+    /// Warns of labels that were meant as annotations, or are misspelt.
+    pub(super) fn check_labels(&mut self, object: &Object) {
+        let metadata = object.metadata();
+
+        // A StatefulSet gets the warning for its Pods. Other workloads are not watched.
+        let owner = metadata.controller();
+        if owner.is_some_and(|owner| *owner.kind == *Kind::StatefulSet.name()) {
+            return;
+        }
+
+        let site = Site::Object(object.kind());
+        for key in metadata.labels.keys() {
+            if let Some(why) = labels::why_ignored(key, site, &metadata.annotations) {
+                let text = format!("metadata.labels[{key}] {why}");
+                self.warn(EventReason::AnnotationIgnored, text);
+            }
         }
     }
 
@@ -257,13 +278,13 @@ impl Diagnostics {
             if takes_values && written.values.is_empty() {
                 self.reject_missing_field(
                     format!("{at}.values"),
-                    format!("{} needs at least one value", written.operator),
+                    format!("at least one value for {}", written.operator),
                 );
             } else if !takes_values && let Some(first) = written.values.first() {
                 self.reject_field(
                     format!("{at}.values[0]"),
                     first,
-                    format!("{} takes no values", written.operator),
+                    format!("no values for {}", written.operator),
                 );
             }
             if written.key.is_empty() {
