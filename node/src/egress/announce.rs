@@ -50,6 +50,9 @@ pub struct Claim {
     pub mac: Option<Mac>,
     /// Whether the Node advertises a route to the address, instead of answering for it on a LAN.
     pub is_routed: bool,
+    /// Whether it has been the floating IP of a Pod here. The desired state may lose the Pod before
+    /// the IP.
+    pub is_floating: bool,
     pub probe_timeout: Duration,
     /// The reason why the Node does not host the IP. It stays set during retries.
     pub blocker: Option<String>,
@@ -74,6 +77,7 @@ impl Claim {
             interface: None,
             mac: None,
             is_routed: false,
+            is_floating: false,
             probe_timeout: PROBE_TIMEOUT,
             blocker: None,
             has_failed: false,

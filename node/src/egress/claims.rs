@@ -122,6 +122,13 @@ impl Claims {
         }
     }
 
+    pub fn set_floating(&mut self, floating: BTreeSet<IpAddr>) {
+        for (address, claim) in &mut self.all {
+            claim.is_floating |= floating.contains(address);
+        }
+        self.floating = floating;
+    }
+
     /// Moves the claims that a new epoch continues into that epoch.
     pub fn follow_epochs(&mut self, orders: &DesiredState) {
         for (address, assignment) in orders

@@ -72,12 +72,14 @@ impl DataPlane {
         }
 
         let hand_overs = exported.into_iter().filter_map(|(address, connections)| {
-            Some(
-                ended
-                    .remove(&address)?
-                    .continuity
-                    .into_hand_over(address, &connections),
-            )
+            let claim = ended.remove(&address)?;
+            let mut hand_over = claim.continuity.into_hand_over(address, &connections);
+
+            // A floating IP leaves only when its Pod has gone, so no Node could continue them.
+            if claim.is_floating {
+                hand_over.connections.clear();
+            }
+            Some(hand_over)
         });
         let hand_overs: Vec<_> = hand_overs.collect();
         let connections: usize = hand_overs
@@ -374,7 +376,8 @@ impl DataPlane {
 
     /// Adds the addresses to their interfaces, and announces those that are `taken` in this pass.
     fn install_addresses(&mut self, plan: &Plan, taken: &[IpAddr]) {
-        self.claims.floating = plan.orders.list_local_floating_ips().collect();
+        self.claims
+            .set_floating(plan.orders.list_local_floating_ips().collect());
 
         let pooled = plan
             .leased_ips()
