@@ -147,6 +147,7 @@ Examples:
     ///
     /// JSON output has no `header`. It lists the endpoints that did not respond under
     /// `unreachable`, and the floating IPs that do not work under `failingFloatingIps`.
+    /// `timeInDoubt` says whether the ledger's time may lag.
     #[command(after_long_help = "\
 Columns:
   LAG                committed log entries that the replica has not applied yet
