@@ -93,30 +93,33 @@ fn a_failure_that_is_retried_is_logged_once() {
     );
     std::fs::write(&kubeconfig, text).expect("writes");
 
+    let address = free_addresses(1).remove(0);
     let mut serve = command();
     serve
-        .args(["serve", "--name=a", "--kubernetes=standalone", "--listen"])
-        .args(free_addresses(1))
+        .args(["serve", "--name=a", "--listen"])
+        .arg(&address)
+        .arg(format!("--initial-members=a={address}"))
         .arg("--data-dir")
         .arg(directory.path().join("data"))
         .env("KUBECONFIG", kubeconfig);
-    let mut replica = Process::start(&mut serve);
 
-    // The fourth attempt to create the Lease proves that three have failed.
+    // With Kubernetes, even the bootstrap would wait for the Lease.
+    Process::start(&mut serve).line(|line| line.contains("became the leader"));
+    let mut replica = Process::start(serve.arg("--kubernetes=standalone"));
+
+    // The fifth request for the Lease proves that several attempts have failed.
     let (lease_requests, received) = mpsc::channel();
     thread::spawn(move || {
         for mut stream in api_server.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            drop(stream.write_all(b"HTTP/1.1 404 Not Found\r\nconnection: close\r\n\r\n"));
-            let head = head.concat();
-            let creates_lease = head.starts_with("POST") && head.contains("/leases");
-            if creates_lease && lease_requests.send(()).is_err() {
+            drop(stream.write_all(b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\n\r\n"));
+            if head.concat().contains("/leases") && lease_requests.send(()).is_err() {
                 return;
             }
         }
     });
-    for _ in 0..4 {
+    for _ in 0..5 {
         let request = received.recv_timeout(Duration::from_mins(1));
         assert!(request.is_ok(), "{:#?}", replica.output());
     }

@@ -233,7 +233,7 @@ fn selectors() {
         ),
         (
             "{key: k, operator: NotIn, values: []}",
-            "[0].values | nothing | NotIn needs",
+            "[0].values | nothing | at least one value for NotIn",
         ),
         (
             "{key: k, operator: Exists, values: [a]}",

@@ -195,8 +195,8 @@ async fn a_misspelt_gate_and_an_annotation_among_the_labels_get_an_event() {
     let gates = json!([{"conditionType": "holdfast.dev/floating-ips"}]);
     let label = "holdfast.dev/floating-ip-pools";
 
-    let mut gated = set(&space, "gated", 1, "");
-    gated["spec"]["template"]["spec"]["readinessGates"] = gates.clone();
+    let mut with_gate = set(&space, "gated", 1, "");
+    with_gate["spec"]["template"]["spec"]["readinessGates"] = gates.clone();
     let mut labelled = set(&space, "labelled", 1, "");
     labelled["spec"]["template"]["metadata"]["labels"][label] = json!("lan");
     let pod = |name: &str, labels: Value, gates: Value| {
@@ -209,7 +209,7 @@ async fn a_misspelt_gate_and_an_annotation_among_the_labels_get_an_event() {
     let of_gate = "did you mean holdfast.dev/floating-ip?";
     let of_label = "write holdfast.dev/floating-ip-pools under annotations";
     for (kind, object, expected) in [
-        (Kind::StatefulSet, gated, of_gate),
+        (Kind::StatefulSet, with_gate, of_gate),
         (Kind::StatefulSet, labelled, of_label),
         (Kind::Pod, pod("gated", json!({}), gates), of_gate),
         (

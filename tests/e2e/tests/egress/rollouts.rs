@@ -3,7 +3,7 @@
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::floating::{
-    HOMES, create_set, expect_working, read_hosted, start_flows, start_ordinal,
+    HOMES, create_set, expect_working, read_hosted, schedule_ordinal, start_flows, start_ordinal,
 };
 use holdfast_e2e::lab::host::Host::Node;
 use holdfast_e2e::lab::host::NODES;
@@ -67,7 +67,8 @@ pub fn a_healthy_cluster_logs_no_warning(lab: &mut Lab) {
     expect_working(lab, first_home);
 
     // A Pod that stops leaves its connections in conntrack.
-    start_flows(first_home).expect_answers();
+    let flows = start_flows(first_home);
+    flows.expect_answers();
     lab.objects.delete(Kind::Pod, "db-0");
     until(
         "the IPs have no Pod",
@@ -75,14 +76,22 @@ pub fn a_healthy_cluster_logs_no_warning(lab: &mut Lab) {
         |hosted| hosted["status"] != "True",
     );
     lab.agent(1).expect_renewals(2);
-    start_ordinal(lab, first_home);
+    drop(flows);
+
+    // A kubelet takes a while to create the sandbox.
+    schedule_ordinal(lab, first_home);
+    lab.agent(1).expect_renewals(2);
+    lab.objects
+        .report_addresses("db-0", &first_home.addresses());
     expect_working(lab, first_home);
 
     // The next Pod follows at once, on another Node.
-    start_flows(first_home).expect_answers();
+    let flows = start_flows(first_home);
+    flows.expect_answers();
     lab.objects.delete(Kind::Pod, "db-0");
     start_ordinal(lab, home);
     expect_working(lab, home);
+    drop(flows);
     let flows = start_flows(home);
     flows.expect_answers();
     let mut warnings = reader.take_warnings(lab, "Pods");

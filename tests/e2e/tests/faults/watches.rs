@@ -23,7 +23,7 @@ async fn a_watch_outlasts_an_election_and_leaves_a_replica_that_is_cut_off() {
     let network = Network::of(&mut group).await;
     (0..3).for_each(|number| network.start(&mut group, number));
     let old_leader = group.leader().await;
-    let watched = (old_leader + 1) % 3;
+    let follower = (old_leader + 1) % 3;
     let allocate = async |group: &FaultCluster, replica, owner: &str| {
         let client = group
             .client_of(replica)
@@ -36,7 +36,7 @@ async fn a_watch_outlasts_an_election_and_leaves_a_replica_that_is_cut_off() {
     // The network admits only replicas and this process, so the clients connect behind it.
     let replicas = group.replicas.iter();
     let mut endpoints: Vec<&str> = replicas.map(|replica| &*replica.listen).collect();
-    endpoints.swap(0, watched);
+    endpoints.swap(0, follower);
 
     // Unlike the CLI, this stream does not resume.
     let ledger = LedgerClient::connect(format!("http://{}", endpoints[0])).await;
@@ -62,7 +62,7 @@ async fn a_watch_outlasts_an_election_and_leaves_a_replica_that_is_cut_off() {
     expect_printed("first");
 
     group.kill(old_leader);
-    allocate(&group, watched, "elected").await;
+    allocate(&group, follower, "elected").await;
     loop {
         let message = stream.message().await.expect("an election ends no watch");
         let changes = message.expect("it goes on").changes;
@@ -75,7 +75,7 @@ async fn a_watch_outlasts_an_election_and_leaves_a_replica_that_is_cut_off() {
     network.start(&mut group, old_leader);
     allocate(&group, old_leader, "whole").await;
     expect_printed("whole");
-    network.isolate(&[watched]);
+    network.isolate(&[follower]);
     allocate(&group, old_leader, "missed").await;
     expect_printed("missed");
     allocate(&group, old_leader, "resumed").await;
@@ -90,8 +90,8 @@ async fn a_watch_outlasts_an_election_and_leaves_a_replica_that_is_cut_off() {
     assert_eq!(ended.code(), Code::Unavailable, "{ended}");
 
     let lines = watches[0].seen().iter();
-    let revisions = lines.filter_map(|line| line.split_whitespace().next()?.parse().ok());
+    let revisions = lines.filter_map(|line| line.split_whitespace().nth(1)?.parse().ok());
     let revisions: Vec<usize> = revisions.collect();
     assert!(revisions.len() >= 5, "{:#?}", watches[0].seen());
-    assert_eq!(revisions, Vec::from_iter(1..=revisions.len()));
+    assert_eq!(revisions, (1..=revisions.len()).collect::<Vec<_>>());
 }
