@@ -332,7 +332,7 @@ async fn seed_settings(node: Node, seed: Seed) {
             {
                 Ok(_) => return,
                 Err(failed) => {
-                    warn!(%failed, will_retry = true, "failed to apply the initial settings; retrying")
+                    warn!(%failed, will_retry = true, "failed to apply the initial settings; retrying");
                 }
             }
         }

@@ -49,16 +49,16 @@ impl Watch {
                 Ok(None) => self.stream = None,
                 Err(status) => {
                     self.stream = None;
-                    match ClientError::from_status(&status) {
-                        Some(
-                            error @ (ClientError::TooOld { .. } | ClientError::Invalid { .. }),
-                        ) => return Err(error),
-                        _ => {
-                            // A replica that is cut off would let the next call wait for its leader.
-                            self.client.prefer_next_endpoint();
-                            tokio::time::sleep(BACKOFF).await;
-                        }
+                    if let Some(
+                        error @ (ClientError::TooOld { .. } | ClientError::Invalid { .. }),
+                    ) = ClientError::from_status(&status)
+                    {
+                        return Err(error);
                     }
+
+                    // A replica that is cut off would let the next call wait for its leader.
+                    self.client.prefer_next_endpoint();
+                    tokio::time::sleep(BACKOFF).await;
                 }
             }
         }

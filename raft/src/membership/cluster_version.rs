@@ -169,7 +169,7 @@ impl VersionUpgrader {
                 );
             }
             Err(error) => {
-                tracing::warn!(rules = to, %error, will_retry = true, "failed to raise the cluster version")
+                tracing::warn!(rules = to, %error, will_retry = true, "failed to raise the cluster version");
             }
         }
     }

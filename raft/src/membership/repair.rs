@@ -63,7 +63,7 @@ pub(crate) async fn repair_members(
             round.replaced = Some((name, successor));
         }
         Err(error) => {
-            warn!(member = name, %error, will_retry = true, "failed to replace a member; retrying later")
+            warn!(member = name, %error, will_retry = true, "failed to replace a member; retrying later");
         }
     }
     round
