@@ -139,14 +139,14 @@ impl Runtime {
             Output::Extended => _ = self.state.extensions.inc(),
             Output::Lapsed => {
                 warn!(
-                    "the lease expired, or nftables was flushed; this Node's egress IPs are fenced until the next one"
+                    "the lease expired, or nftables was flushed; this Node's IPs are fenced until the next one"
                 );
                 self.state.lapses.inc();
             }
             Output::Exit { has_shutdown_ack } => {
                 if !has_shutdown_ack {
                     warn!(
-                        "no response from a leader; this Node's egress IPs will expire with the lease"
+                        "no response from a leader; this Node's IPs will expire with the lease"
                     );
                 }
                 return ControlFlow::Break(());
