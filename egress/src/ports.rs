@@ -13,12 +13,10 @@ use holdfast_statemachine::Name;
 /// one.
 const LARGEST_BLOCKS: std::ops::Range<u32> = 8..12;
 
-/// The block of one of the first eight Pods from which this one was divided, or else itself.
-fn find_first_block(mut block: u32) -> u32 {
-    while block >= 4 * LARGEST_BLOCKS.start {
-        block /= 2;
-    }
-    block
+/// Whether two blocks have a port in common.
+fn overlaps(one: u32, other: u32) -> bool {
+    let contains = |outer: u32, inner: u32| (0..=PORT_DEPTH_MAX).any(|up| inner >> up == outer);
+    contains(one, other) || contains(other, one)
 }
 
 /// The half of the shared ports that an IP's Node uses for UDP.
@@ -166,12 +164,11 @@ impl PortBlocks {
     /// Gives a Pod the block that it had under an earlier leader. Returns `false` if that is not
     /// free.
     pub fn claim_block(&mut self, pod: IpAddr, block: u32) -> bool {
-        let contains = |outer: u32, inner: u32| (0..=PORT_DEPTH_MAX).any(|up| inner >> up == outer);
         while block != 0
             && let Some(place) = self
                 .cooling
                 .iter()
-                .position(|other| contains(*other, block) || contains(block, *other))
+                .position(|other| overlaps(*other, block))
         {
             self.end_cool_down(place);
         }
@@ -190,12 +187,12 @@ impl PortBlocks {
         true
     }
 
-    /// Gives a Pod the largest free block, or else the one that was released first, or else half
-    /// of the largest block. Returns the Pod that has lost that half.
-    /// Beyond 1,024 Pods it gives nothing.
+    /// Gives a Pod a whole idle block, or else the largest free part of one, or else the block that
+    /// was released first, or else half of the largest block. Returns the Pod that has lost that
+    /// half. Beyond 1,024 Pods it gives nothing.
     pub fn allocate_block(&mut self, pod: IpAddr) -> Option<IpAddr> {
-        if let Some(block) = self.find_unshared_block() {
-            self.claim_free_block(pod, block);
+        if let Some(block) = self.find_idle_block() {
+            self.claim_block(pod, block);
             return None;
         }
 
@@ -203,7 +200,9 @@ impl PortBlocks {
             self.end_cool_down(0);
         }
         if let Some(&block) = self.free.first() {
-            self.claim_free_block(pod, block);
+            // So the first eight Pods take nothing from each other.
+            let is_too_large = LARGEST_BLOCKS.contains(&block);
+            self.claim_block(pod, if is_too_large { 2 * block } else { block });
             return None;
         }
 
@@ -217,27 +216,30 @@ impl PortBlocks {
         Some(other)
     }
 
-    /// A free or released block that was not divided from a running Pod's. Such a Pod's older flows
-    /// keep their ports for as long as they last, whereas replies to a deleted Pod soon end.
-    fn find_unshared_block(&self) -> Option<u32> {
-        let occupied: BTreeSet<u32> = self.used.keys().copied().map(find_first_block).collect();
+    /// Of the blocks of the first eight Pods, the one that has had no Pod for the longest time.
+    ///
+    /// A Pod's flows keep their ports when its block is divided. So a free half is still in use
+    /// while that Pod runs, and gets its late replies afterwards.
+    fn find_idle_block(&self) -> Option<u32> {
+        let lower_halves = LARGEST_BLOCKS.map(|eighth| 2 * eighth);
+        let all = lower_halves
+            .clone()
+            .chain(lower_halves.map(|half| half + 1));
+        let unused = all.filter(|block| !self.used.keys().any(|used| overlaps(*used, *block)));
+
+        let find_last_release = |block: &u32| {
+            self.cooling
+                .iter()
+                .rposition(|released| overlaps(*released, *block))
+        };
+        let block = unused.min_by_key(find_last_release)?;
 
         // The Pod that has just been deleted is the most likely to get replies.
-        let released = self
+        let is_latest = self
             .cooling
-            .iter()
-            .take(self.cooling.len().saturating_sub(1));
-        let mut candidates = self.free.iter().chain(released).copied();
-        candidates.find(|block| !occupied.contains(&find_first_block(*block)))
-    }
-
-    fn claim_free_block(&mut self, pod: IpAddr, block: u32) {
-        // So the first eight Pods take nothing from each other.
-        if LARGEST_BLOCKS.contains(&block) {
-            self.claim_block(pod, 2 * block);
-        } else {
-            self.claim_block(pod, block);
-        }
+            .back()
+            .is_some_and(|latest| overlaps(*latest, block));
+        (!is_latest).then_some(block)
     }
 
     pub fn release_block(&mut self, pod: IpAddr) {
@@ -361,7 +363,7 @@ fn a_released_block_is_the_last_to_be_given_again() {
 }
 
 #[test]
-fn after_a_scale_down_no_pod_gets_the_ports_of_one_that_runs() {
+fn after_a_scale_down_no_pod_gets_the_ports_of_its_predecessor_or_of_one_that_runs() {
     use holdfast_api::gateway::SourcePorts;
     let pod = |number: u32| IpAddr::from(number.to_be_bytes());
     let ports = |blocks: &PortBlocks, number| {
@@ -372,19 +374,18 @@ fn after_a_scale_down_no_pod_gets_the_ports_of_one_that_runs() {
     for added in 5..40 {
         let mut blocks = PortBlocks::default();
         (0..4).for_each(|number| _ = blocks.allocate_block(pod(number)));
-        let first = [0, 1, 2].map(|number| ports(&blocks, number));
+        let mut first = [0, 1, 2, 3].map(|number| ports(&blocks, number));
 
         (4..4 + added).for_each(|number| _ = blocks.allocate_block(pod(number)));
         (4..4 + added).for_each(|number| blocks.release_block(pod(number)));
 
         for _ in 0..20 {
-            let previous = blocks.block_of(pod(3));
             blocks.release_block(pod(3));
             blocks.allocate_block(pod(3));
 
             let start = *ports(&blocks, 3).start();
             assert!(!first.iter().any(|range| range.contains(&start)), "{added}");
-            assert_ne!(blocks.block_of(pod(3)), previous);
+            first[3] = ports(&blocks, 3);
         }
     }
 }
