@@ -79,8 +79,8 @@ fn a_mistake_in_a_manifest_is_named_with_its_correction() {
         (
             "crd.antrea.io",
             "holdfast.dev",
-            1,
-            "expected crd.antrea.io/v1beta1",
+            0,
+            "only in crd.antrea.io/v1beta1",
         ),
         (
             "crd.antrea.io",

@@ -8,8 +8,6 @@ use holdfast_k8s_objects::spelling::closest_match;
 
 /// The API groups of the supported kinds. The core group has the empty name.
 const GROUPS: [&str; 4] = ["", "apps", "crd.antrea.io", "k8s.cni.cncf.io"];
-/// The projects under whose domain a user may expect a supported kind.
-const PROJECTS: [&str; 2] = ["holdfast", "antrea"];
 
 /// The suggested correction of an object's `apiVersion` and `kind`.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,13 +28,7 @@ pub(super) fn suggest_kind(api_version: &str, kind: &str) -> Option<KindSuggesti
     let group = api_version.split_once('/').map_or("", |(group, _)| group);
     let names = Kind::ALL.map(Kind::name);
     let is_read = names.contains(&kind);
-    let names_project = group
-        .split('.')
-        .any(|label| closest_match(label, PROJECTS).is_some());
-    let is_our_group = closest_match(group, GROUPS).is_some()
-        || names_project
-        || (is_read && !group.contains('.'));
-
+    let is_our_group = closest_match(group, GROUPS).is_some() || (is_read && !group.contains('.'));
     // `ExternalNodeList` is nearer to `ExternalIPPoolList` than their items are to each other.
     let has_other_items = kind
         .strip_suffix("List")
@@ -70,9 +62,6 @@ mod tests {
             ("crd.antrea.io", "Egress", "Egress"),
             ("crd.antra.io/v1beta1", "Egress", "Egress"),
             ("antrea.io/v1beta1", "IPPool", "IPPool"),
-            ("holdfast.dev/v1beta1", "ExternalIPPool", "ExternalIPPool"),
-            ("crd.holdfast.io/v1", "ExternalIpPool", "ExternalIPPool"),
-            ("networking.antrea.io/v1", "Egress", "Egress"),
             ("v1beta1", "Egress", "Egress"),
             ("v1", "StatefulSet", "StatefulSet"),
             ("v1", "node", "Node"),
@@ -118,8 +107,6 @@ mod tests {
             ("crd.antrea.io/v1beta1", antrea),
             ("crd.projectcalico.org/v1", "IPPool"),
             ("projectcalico.org/v3", "IPPool"),
-            ("holdfast.dev/v1beta1", "Reservation"),
-            ("multicluster.crd.antrea.io/v1alpha1", "ClusterSet Gateway"),
             ("kubeovn.io/v1", "IPPool"),
             ("whereabouts.cni.cncf.io/v1alpha1", "IPPool"),
             ("k8s.cni.cncf.io/v1beta1", "MultiNetworkPolicy"),
