@@ -28,11 +28,30 @@ const NO_NETWORK_TAINTS: [&str; 2] = [
 /// The maximum number of Nodes or versions in one finding.
 const LISTED_MAX: usize = 5;
 
+/// Why no replica can be scheduled to a Node.
+enum Blocker {
+    NotLinux,
+    NotSelected,
+    Cordoned,
+    Taint(String),
+}
+
+impl std::fmt::Display for Blocker {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Blocker::NotLinux => write!(formatter, "does not run Linux"),
+            Blocker::NotSelected => write!(formatter, "does not match the nodeSelector"),
+            Blocker::Cordoned => write!(formatter, "is cordoned"),
+            Blocker::Taint(key) => write!(formatter, "has the taint {key}"),
+        }
+    }
+}
+
 /// The facts about a Node that the checks need.
 struct NodeSummary {
     name: String,
     /// The reason why no replica can be scheduled there.
-    blocker: Option<String>,
+    blocker: Option<Blocker>,
     /// Its versions, if an agent would run there.
     system: Option<NodeSystemInfo>,
 }
@@ -82,7 +101,7 @@ fn is_selected(node: &Node, selector: &BTreeMap<String, String>) -> bool {
 }
 
 /// As for the scheduler, a Node's conditions count only by their taints.
-fn scheduling_blocker(node: &Node, plan: &Plan) -> Option<String> {
+fn scheduling_blocker(node: &Node, plan: &Plan) -> Option<Blocker> {
     let host_network = plan.host_network || (plan.ipam && plan.storage == Storage::Local);
     let is_tolerated = |key: &String| {
         plan.tolerations.contains(key) || (host_network && NO_NETWORK_TAINTS.contains(&&**key))
@@ -92,19 +111,19 @@ fn scheduling_blocker(node: &Node, plan: &Plan) -> Option<String> {
         .iter()
         .flat_map(|spec| spec.taints.iter().flatten());
     if !is_linux(node) {
-        Some("does not run Linux".to_owned())
+        Some(Blocker::NotLinux)
     } else if !is_selected(node, &plan.node_selector) {
-        Some("does not match the nodeSelector".to_owned())
+        Some(Blocker::NotSelected)
     } else if node
         .spec
         .as_ref()
         .is_some_and(|spec| spec.unschedulable == Some(true))
     {
-        Some("is cordoned".to_owned())
+        Some(Blocker::Cordoned)
     } else {
         let taint =
             taints.find(|taint| taint.effect != "PreferNoSchedule" && !is_tolerated(&taint.key))?;
-        Some(format!("has the taint {}", taint.key))
+        Some(Blocker::Taint(taint.key.clone()))
     }
 }
 
@@ -112,7 +131,7 @@ fn check_scheduling(nodes: &[NodeSummary], plan: &Plan) -> Finding {
     let about = "Nodes";
     let blockers: Vec<_> = nodes
         .iter()
-        .filter_map(|it| Some(format!("{} {}", it.name, it.blocker.as_ref()?)))
+        .filter_map(|node| Some(format!("{} {}", node.name, node.blocker.as_ref()?)))
         .collect();
     let schedulable = nodes.len() - blockers.len();
     let found = format!(
@@ -123,26 +142,29 @@ fn check_scheduling(nodes: &[NodeSummary], plan: &Plan) -> Finding {
     if schedulable >= plan.replicas {
         return Finding::passed(about, found);
     }
-    let has = |text: &str| blockers.iter().any(|blocker| blocker.contains(text));
-    let remedies = [
-        (true, "add Nodes, or uncordon them"),
-        (
-            has(" the taint "),
-            "or tolerate a taint with the chart value pod.tolerations (check it with --tolerate KEY)",
-        ),
-        (
-            NO_NETWORK_TAINTS.into_iter().any(has),
-            "or, if there is no Pod network yet, set hostNetwork=true (--host-network)",
-        ),
-        (
-            schedulable > 0,
-            "or set replicas=1 (--replicas 1), which is not highly available",
-        ),
-    ];
-    let todo: Vec<_> = remedies
-        .into_iter()
-        .filter_map(|(applies, remedy)| applies.then_some(remedy))
-        .collect();
+
+    let mut taints = Vec::new();
+    for node in nodes {
+        if let Some(Blocker::Taint(key)) = &node.blocker {
+            taints.push(key.as_str());
+        }
+    }
+
+    let mut todo = Vec::new();
+    if taints.iter().any(|key| NO_NETWORK_TAINTS.contains(key)) {
+        todo.push("wait until the Nodes are ready, if they have just joined");
+        todo.push("or, if there is no Pod network yet, set hostNetwork=true (--host-network)");
+        todo.push("or add Nodes, or uncordon them");
+    } else {
+        todo.push("add Nodes, or uncordon them");
+    }
+    if !taints.is_empty() {
+        todo.push("or tolerate a taint with the chart value pod.tolerations (check it with --tolerate KEY)");
+    }
+    if schedulable > 0 {
+        todo.push("or set replicas=1 (--replicas 1), which is not highly available");
+    }
+
     let found = if blockers.is_empty() {
         found
     } else {
