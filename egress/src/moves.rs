@@ -16,7 +16,7 @@ use holdfast_api::gateway::{
 };
 use holdfast_api::v1;
 use holdfast_statemachine::Name;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use crate::metrics::Metrics;
 use crate::options::to_millis;
@@ -192,7 +192,14 @@ impl Moves {
                 hand_over: Some(_), ..
             }) => {}
             Some(planned) => planned.hand_over = Some(accept(node, message, now)),
-            None => discard(&self.metrics, &message, "no other Node takes the IP"),
+            // Each deletion of an Egress ends here, which is no fault.
+            None => {
+                let connections = message.connections.len();
+                debug!(%address, connections, "no other Node takes the IP; discarding its connections");
+                self.metrics
+                    .discarded_connections
+                    .inc_by(connections as u64);
+            }
         }
     }
 

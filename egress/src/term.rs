@@ -39,7 +39,7 @@ const HISTORY_PAGES: u64 = 32;
 
 enum Request {
     Input(Input),
-    Heartbeat(Input, v1::ReportExtension),
+    Heartbeat(Input, Box<v1::ReportExtension>),
     Query(Box<dyn FnOnce(&Coordinator) + Send>),
 }
 
@@ -169,7 +169,7 @@ impl Term {
                         report,
                         is_renewed: renewal.is_some(),
                     };
-                    Request::Heartbeat(input, extension)
+                    Request::Heartbeat(input, Box::new(extension))
                 }
                 EventKind::Closed { node, stream } => {
                     Request::Input(Input::Closed { node, stream })
@@ -365,7 +365,12 @@ impl Term {
                 coordinator.handle_input(input, is_pod_running, Instant::now());
             }
             Request::Heartbeat(input, extension) => {
-                coordinator.handle_extended_input(input, extension, is_pod_running, Instant::now());
+                coordinator.handle_extended_input(
+                    input,
+                    *extension,
+                    is_pod_running,
+                    Instant::now(),
+                );
             }
             Request::Query(answer) => answer(&*coordinator),
         }

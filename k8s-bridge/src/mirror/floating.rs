@@ -272,7 +272,7 @@ impl FloatingWriter {
             Ok(()) | Err(Failure::Gone(_)) => self.queues.floating.reset_backoff(&key),
             Err(Failure::Conflict) => self.queues.floating.retry(key),
             Err(Failure::Refused(_, why) | Failure::Unavailable(_, why)) => {
-                warn!(object = %key, why, "failed to write the Pod's floating IPs; retrying with backoff");
+                warn!(object = %key, why, will_retry = true, "failed to write the Pod's floating IPs; retrying with backoff");
                 self.queues.floating.retry(key);
             }
         }

@@ -189,14 +189,13 @@ impl Reconciler {
             Action::Reserve(reserve) if reserve.id == *id => Some(&reserve.spec),
             _ => None,
         });
-        match spec {
-            Some(spec) => float.matches_spec(spec, ordinal),
-            // A template that asks for floating IPs gets a spec once it is corrected.
-            None => {
-                let pools = set.spec.template.metadata.annotations.get(FLOATING_POOLS);
-                pools.is_some_and(|list| !list.trim().is_empty())
-            }
+        if let Some(spec) = spec {
+            return float.matches_spec(spec, ordinal);
         }
+
+        // A template that asks for floating IPs gets a spec once it is corrected.
+        let pools = set.spec.template.metadata.annotations.get(FLOATING_POOLS);
+        pools.is_some_and(|list| !list.trim().is_empty())
     }
 
     /// The lease fences such a Pod, so its release need not wait for the state of its Node.

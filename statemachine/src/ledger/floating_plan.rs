@@ -109,7 +109,7 @@ impl Planner<'_> {
                 None => plan.reserved.extend(self.find_reserved(&pools, None)),
                 // Its pool may have been renamed since, so any will do.
                 Some(address) if self.list_reserved().contains(&address) => {
-                    plan.reserved.push(address)
+                    plan.reserved.push(address);
                 }
                 Some(address) => self.add_request(&mut plan, &pools, address),
             }
