@@ -12,6 +12,7 @@ use super::continuity::Received;
 use crate::netlink::ip::Networks;
 
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct DesiredState {
     pub assignments: BTreeMap<IpAddr, v1::Assignment>,
     /// The connections of assigned IPs, until their claims take them.

@@ -145,9 +145,7 @@ impl Runtime {
             }
             Output::Exit { has_shutdown_ack } => {
                 if !has_shutdown_ack {
-                    warn!(
-                        "no response from a leader; this Node's IPs will expire with the lease"
-                    );
+                    warn!("no response from a leader; this Node's IPs will expire with the lease");
                 }
                 return ControlFlow::Break(());
             }
