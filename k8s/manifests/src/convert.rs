@@ -43,7 +43,7 @@ pub(super) fn upgrade_ip_pool(pool: &mut Value) -> Result<(), FieldProblem> {
         return problem(
             "spec.subnetInfo".to_owned(),
             subnet,
-            "only with apiVersion crd.antrea.io/v1beta1",
+            "this field only with apiVersion crd.antrea.io/v1beta1",
         );
     }
     if let Some(version) = spec

@@ -293,3 +293,25 @@ fn it_begins_only_when_the_ledger_can_record_it() {
 
     world.expect_within(2_000, "the long lease", has_long_lease);
 }
+
+/// Failure mode: "The quorum is lost".
+/// Failure mode: "Holdfast's Namespace is deleted".
+#[test]
+fn the_witnesses_renew_it_without_a_leader_until_their_agents_are_gone() {
+    let mut world = start_with_pod();
+    world.checker.healthy.insert(HOST);
+    world.change_leader();
+    world.impair_controller(ControllerFault::NoLeader, FOREVER);
+    world.run_for(3 * LONG_WAIT);
+    assert_eq!(world.machines[HOST].passing_ips().len(), 4);
+
+    world.checker.healthy.clear();
+    for node in 0..=HOST {
+        world.add_fault(node, NodeFault::Down, FOREVER);
+        world.machines[node].kill_agent(&mut world.network);
+    }
+    world.run_for(FAILOVER);
+    assert_eq!(world.machines[HOST].passing_ips(), [floating_ip(0)]);
+    world.run_for(LONG_WAIT);
+    assert!(world.machines[HOST].passing_ips().is_empty());
+}

@@ -238,8 +238,6 @@ pub fn routes_outlast_a_crash(lab: &mut Lab) {
 }
 
 /// Three of the four witnesses die with the quorum.
-///
-/// Failure mode: "The quorum and most witnesses are lost".
 pub fn keep_carries_it_through_the_loss_of_the_quorum_and_the_witnesses(lab: &mut Lab) {
     lab.agent(2).start(&["--lease-without-quorum=keep"], &[]);
     lab.expect_sessions();
@@ -257,6 +255,33 @@ pub fn keep_carries_it_through_the_loss_of_the_quorum_and_the_witnesses(lab: &mu
 
     lab.revive();
     flows.expect_no_loss();
+}
+
+/// Failure mode: "The quorum and most witnesses are lost".
+pub fn by_default_it_stops_with_the_quorum_and_the_witnesses(lab: &mut Lab) {
+    lab.main_egress_on(2);
+    create_set(lab);
+    let home = start_pod(lab, 2);
+    let inbound = list_inbound(Outside, home)[V4];
+
+    let leader = lab.replicas.group.leader();
+    for replica in [leader, (leader + 1) % 3] {
+        lab.replicas.kill(replica);
+    }
+    for node in [1, 3, 4] {
+        lab.agent(node).power_off();
+    }
+
+    lab.observer.watch_for(3 * LEASE);
+    Route::new(Pod(2, 'a'), Outside, V4).expect_dropped();
+    inbound.expect_source(Outside.addresses()[V4]);
+
+    lab.observer.watch_for(LONG_LEASE);
+    inbound.expect_dropped();
+
+    lab.revive();
+    lab.expect_working_links();
+    expect_working(lab, home);
 }
 
 pub fn a_reboot_ends_the_restart_lease_and_a_wiped_run_directory_does_not(lab: &mut Lab) {

@@ -74,7 +74,6 @@ fn expect_lapse(lab: &Lab, node: u8, cut: SystemTime) {
     lab.assert_silent(node, cut + LEASE + SLACK);
 }
 
-/// Failure mode: "The quorum and most witnesses are lost".
 pub fn a_node_that_is_cut_off_during_an_outage_loses_its_addresses(lab: &mut Lab) {
     lab.main_egress_on(2);
     lab.expect_witnesses(&NODES);
@@ -99,6 +98,8 @@ pub fn a_node_that_is_cut_off_during_an_outage_loses_its_addresses(lab: &mut Lab
 }
 
 /// The leader cannot tell dead witnesses from those that vouch on the other side of a partition.
+///
+/// Failure mode: "Most witnesses fail, and the leader runs".
 pub fn with_most_witnesses_dead_an_address_waits_for_an_operator(lab: &mut Lab) {
     const DEAD: [u8; 3] = [2, 3, 4];
     lab.main_egress_on(2);
