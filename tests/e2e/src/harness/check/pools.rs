@@ -268,8 +268,8 @@ fn allocated_once(world: &World, findings: &mut Findings) {
     }
 }
 
-/// The address of a family that a bound Pod uses: R7.8. The objects alone do not say which it is,
-/// because it depends on whether the Pod was bound before or after an address was replaced.
+/// The address of a family that a bound Pod uses: the one that it reports (R25.9), or else that of
+/// R7.8, which depends on whether the Pod was bound before or after an address was replaced.
 fn used_by_pod(world: &World, of: &Ordinal, row: &OrdinalRow, v4: bool) -> Option<IpAddr> {
     let pools = &row.pod.as_ref()?.pools;
     let is_named = |grant: &GrantRow| pools.iter().any(|pool| **pool == *grant.pool);
@@ -286,6 +286,20 @@ fn used_by_pod(world: &World, of: &Ordinal, row: &OrdinalRow, v4: bool) -> Optio
             .iter()
             .filter(move |(address, grant)| address.is_ipv4() == v4 && grant.held == holder)
     };
+
+    let pod = world
+        .pods
+        .get(&(of.0.clone(), format!("{}-{}", of.1, of.2)));
+    let mut reported = pod.into_iter().flat_map(addresses_of);
+    let is_held = |address: &IpAddr| {
+        held(false)
+            .chain(held(true))
+            .any(|(held, _)| held == address)
+    };
+    if let Some(address) = reported.find(is_held) {
+        return Some(address);
+    }
+
     held(true)
         .filter(|(_, grant)| is_named(grant) && grant.revision > row.stamp.revision)
         .min_by_key(|(_, grant)| grant.revision)
