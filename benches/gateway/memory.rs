@@ -27,10 +27,9 @@ pub fn run(lab: &mut Lab, _is_quick: bool) -> Vec<(String, String)> {
     for (name, number) in names.iter().zip(OTHER_PODS) {
         lab.objects.create_pod(name, MANY, &[of_many(number)]);
     }
-    let rollout = Rollout::start(lab, FLOATING_PODS);
     lab.objects.create_egress("others", &names, SECOND);
     lab.replicas.move_to("others", &SECOND, NODE);
-    rollout.replace_pods(lab);
+    Rollout::start(lab, FLOATING_PODS).replace_pods(lab);
 
     vec![
         ("An idle agent's memory".to_owned(), idle),

@@ -153,7 +153,7 @@ spec:
             requests:
               # Pod starts and lease renewals depend on the agent, so it needs CPU time even on a busy Node.
               cpu: 100m
-              memory: 32Mi
+              memory: 64Mi
           volumeMounts:
             - name: access
               mountPath: /etc/holdfast/access
