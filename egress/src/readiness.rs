@@ -126,7 +126,7 @@ impl<'a> Evidence<'a> {
         pools.any(|name| name == pool) || self.health.is_first_probe_due(node, pool, self.now)
     }
 
-    fn lacks_pod_interface(&self, address: IpAddr, node: &Name) -> bool {
+    fn is_pod_interface_missing(&self, address: IpAddr, node: &Name) -> bool {
         let address = address.to_string();
         let agent = self.sessions.agents.get(node);
         let mappings = agent.and_then(|agent| agent.mappings.as_ref());
@@ -225,7 +225,7 @@ impl Readiness {
             if known == Some(Knowledge::Inherited) {
                 report.cause = Some(ReportedCause::NoEvidence);
             } else if matches!(state, AddressState::Impaired(..))
-                && evidence.lacks_pod_interface(item.address, node)
+                && evidence.is_pod_interface_missing(item.address, node)
             {
                 report.cause = Some(ReportedCause::NoPodInterface);
             }

@@ -194,7 +194,13 @@ impl AddressStates {
         // A new leader knows only the time of the placement.
         let is_inherited = self.all.is_none() && !self.interrupted.contains(&item.address);
         if !(is_inherited && matches!(state, AddressState::Hosted(_))) {
-            log_transition(item, before, &state, self.lacks_sandbox(item), turn.now);
+            log_transition(
+                item,
+                before,
+                &state,
+                self.is_waiting_for_pod(item),
+                turn.now,
+            );
         }
         if let Some(before) = before
             && let Some(step) = name_step(&before.state, &state)
@@ -229,7 +235,7 @@ impl AddressStates {
     }
 
     /// Every Pod with a floating IP passes through this, when it starts and when it ends.
-    fn lacks_sandbox(&self, item: &Item) -> bool {
+    fn is_waiting_for_pod(&self, item: &Item) -> bool {
         let report = self.floating_reports.get(&item.address);
         report.is_some_and(|report| {
             report.pod_ip.is_none() || report.cause == Some(ReportedCause::NoPodInterface)
@@ -363,7 +369,7 @@ fn log_transition(
     item: &Item,
     before: Option<&AddressStatus>,
     state: &AddressState,
-    lacks_sandbox: bool,
+    is_waiting_for_pod: bool,
     now: Instant,
 ) {
     let kind = if item.is_floating() {
@@ -395,7 +401,7 @@ fn log_transition(
         AddressState::Blocked(why) => {
             warn!(egress, %address, from, why, "the {kind} cannot be hosted");
         }
-        AddressState::Impaired(node, why) if lacks_sandbox => {
+        AddressState::Impaired(node, why) if is_waiting_for_pod => {
             debug!(egress, %address, %node, why, "the {kind} waits for its Pod");
         }
         AddressState::Impaired(node, why) => {

@@ -282,7 +282,7 @@ pub(super) fn describe_other_sites(name: &str, site: Site) -> Option<&'static st
 }
 
 /// The supported annotation that a name under one of our prefixes is, or resembles.
-pub(super) fn find_meant(name: &str) -> Option<&'static str> {
+pub(super) fn suggest_annotation(name: &str) -> Option<&'static str> {
     // Compare without the prefix, which may be the misspelt part.
     let without_prefix =
         |known: &'static str| split_prefix(known).map_or(known, |(_, own_name)| own_name);
@@ -317,7 +317,7 @@ pub(super) fn why_ignored(name: &str, site: Site) -> Option<String> {
 
     // An annotation of a shared prefix is misspelt only if it resembles one that is read.
     let (prefix, _) = split_prefix(name)?;
-    let meant = find_meant(name);
+    let meant = suggest_annotation(name);
     let is_misspelt = KNOWN_PREFIXES.contains(&prefix) || meant.is_some();
     is_misspelt.then(|| format!("is not a known annotation{}", did_you_mean(meant)))
 }

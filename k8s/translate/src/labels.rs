@@ -42,7 +42,7 @@ pub(super) fn why_ignored(
     let meant = if is_multus_annotation(key) {
         Some(key)
     } else {
-        annotations::find_meant(key)
+        annotations::suggest_annotation(key)
     };
     let Some(meant) = meant else {
         let own_name = |key: &'static str| key.split_once('/').map_or(key, |(_, name)| name);
