@@ -196,10 +196,7 @@ impl Diagnostics {
 
     /// Warns of Holdfast and Antrea annotations that have no effect.
     pub(super) fn check_annotations(&mut self, object: &Object) {
-        // A Pod that is controlled has the annotations of its template: one warning about that is
-        // enough.
-        let is_copy = object.kind() == Kind::Pod && object.metadata().controller().is_some();
-        if !is_copy {
+        if !has_checked_template(object) {
             self.warn_of_ignored_annotations(
                 "metadata",
                 &object.metadata().annotations,
@@ -217,14 +214,11 @@ impl Diagnostics {
 
     /// Warns of labels that were meant as annotations, or are misspelt.
     pub(super) fn check_labels(&mut self, object: &Object) {
-        let metadata = object.metadata();
-
-        // A StatefulSet gets the warning for its Pods. Other workloads are not watched.
-        let owner = metadata.controller();
-        if owner.is_some_and(|owner| *owner.kind == *Kind::StatefulSet.name()) {
+        if has_checked_template(object) {
             return;
         }
 
+        let metadata = object.metadata();
         let site = Site::Object(object.kind());
         for key in metadata.labels.keys() {
             if let Some(why) = labels::why_ignored(key, site, &metadata.annotations) {
@@ -336,4 +330,12 @@ impl Diagnostics {
             .unwrap_or_default()
         })
     }
+}
+
+/// Whether the object is a Pod whose StatefulSet gets the warnings for it. Other workloads are not
+/// watched, so their Pods get them.
+fn has_checked_template(object: &Object) -> bool {
+    let owner = object.metadata().controller();
+    object.kind() == Kind::Pod
+        && owner.is_some_and(|owner| *owner.kind == *Kind::StatefulSet.name())
 }

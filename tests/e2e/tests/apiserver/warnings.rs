@@ -224,3 +224,30 @@ async fn a_misspelt_gate_and_an_annotation_among_the_labels_get_an_event() {
         assert!(note.contains(expected), "{note}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_misspelt_annotation_of_a_deployment_gets_an_event_on_its_pod() {
+    let harness = Harness::start().await;
+    let space = harness.namespace("mistakes").await;
+    let owner = json!({
+        "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "1", "controller": true,
+    });
+    let pod = json!({
+        "metadata": {
+            "namespace": space,
+            "name": "web-a",
+            "annotations": {"holdfast.dev/floating-ip-pool": "lan"},
+            "ownerReferences": [owner],
+            // The ReplicaSet does not exist, so the garbage collector deletes the Pod.
+            "finalizers": ["example.com/keep"],
+        },
+        "spec": {"containers": [{"name": "only", "image": "none"}]},
+    });
+    harness.api.create(Kind::Pod, &pod).await;
+
+    let note = harness.event(Kind::Pod, "web-a", "AnnotationIgnored").await;
+    assert!(
+        note.contains("did you mean holdfast.dev/floating-ip-pools?"),
+        "{note}"
+    );
+}
