@@ -13,7 +13,7 @@ use crate::floating::{HOST, LONGEST_WAIT, NEXT, start_with_pod};
 use crate::floating_set::{NAMESPACE, floating_ip};
 use crate::machine::{NodeFault, Release};
 use crate::read_variable;
-use crate::scenarios::FOREVER;
+use crate::scenarios::{FOREVER, start};
 use crate::world::World;
 
 impl World {
@@ -263,4 +263,24 @@ fn the_first_node_to_reach_a_new_ledger_is_not_taken_for_the_only_one() {
     world.reinstall();
     world.run_for(20_000);
     assert!(!world.is_gate_open(1));
+}
+
+/// Pins the checker's exemption for older agents, which do not probe again for a new Pod.
+#[test]
+fn only_an_older_agent_opens_a_gate_on_an_answer_from_before_the_pod() {
+    for release in [Release::Fifth, Release::Sixth, Release::Current] {
+        let mut world = start(HOST + 1, release);
+        world.run_for(5_000);
+
+        world.add_fault(NEXT, NodeFault::GatewayLost, FOREVER);
+        world.start_floating_pod(0, NEXT);
+        world.run_for(3_000);
+        assert_eq!(world.is_gate_open(0), release != Release::Current);
+
+        // By now, every agent has noticed the fault.
+        world.run_for(4_000);
+        world.start_floating_pod(1, NEXT);
+        world.run_for(15_000);
+        assert!(!world.is_gate_open(1), "{release:?}");
+    }
 }
