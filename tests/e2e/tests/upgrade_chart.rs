@@ -1,7 +1,8 @@
 //! The manual's `helm upgrade` and `helm rollback`, from the chart and the image of each release,
-//! on real kubelets. TCP and UDP pass through an Egress and floating IPs all the time, and every
-//! timeout has its default.
+//! on real kubelets. TCP and UDP of both IP families pass through Egresses and floating IPs all the
+//! time, and every timeout has its default.
 
+use std::iter::zip;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -10,6 +11,7 @@ use holdfast_e2e::case;
 use holdfast_e2e::cluster::nodes::{Cluster, NODES};
 use holdfast_e2e::cluster::traffic::Traffic;
 use holdfast_e2e::cluster::workloads::{pod, set_of};
+use holdfast_e2e::lab::host::ip;
 use holdfast_e2e::lan::{self, Fixture, Suite};
 use holdfast_e2e::manual::{Page, Terminal};
 use holdfast_e2e::tools::{HELMS, Release, tool};
@@ -20,6 +22,9 @@ use serde_json::{Value, json};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const NETWORK: &str =
     r"--set-file 'agent.networks.00-pods\.conflist=deploy/agent/example/10-pods.conflist'";
+/// The blocks of the LAN that the dual-stack pools use.
+const FLOATING_BLOCK: u8 = 201;
+const EGRESS_BLOCK: u8 = 202;
 
 fn main() -> ExitCode {
     lan::main_serially(vec![
@@ -140,6 +145,14 @@ fn documented(heading: &str) -> &'static str {
         .expect("a block")
 }
 
+/// An IPv4 and an IPv6 address of the LAN.
+fn build_ips(block: u8, last: u8) -> [IpAddr; 2] {
+    [
+        [10, 88, block, last].into(),
+        [0xfd88, 0, 0, 0, 0, 0, block.into(), last.into()].into(),
+    ]
+}
+
 /// A cluster, and its operator's version of Helm.
 struct Site {
     cluster: Cluster,
@@ -149,7 +162,7 @@ struct Site {
 impl Fixture for Site {
     fn start(directory: PathBuf) -> Site {
         Site {
-            cluster: Cluster::without_nodes(directory).with_ordinary_nodes(),
+            cluster: Cluster::dual_stack(directory).with_ordinary_nodes(),
             helm: HELMS[0],
         }
     }
@@ -190,37 +203,79 @@ impl Site {
         ));
     }
 
-    /// Starts a StatefulSet with a Pod on each Node, so that one shares its Node with the leader and
-    /// one with the egress IP. Returns each Pod's own IP and its floating IP.
-    async fn start_floating_pods(&self) -> Vec<(IpAddr, IpAddr)> {
-        let pool = json!({
-            "apiVersion": "crd.antrea.io/v1beta1",
-            "kind": "ExternalIPPool",
-            "metadata": {"name": "floating", "annotations": {"holdfast.dev/floating": "true"}},
-            "spec": {"ipRanges": [{"start": "10.88.201.10", "end": "10.88.201.19"}], "nodeSelector": {}},
-        });
-
-        let mut web = self.cluster.in_networks("host-local", pod("web", "", ""));
-        web["metadata"]["annotations"] = json!({"holdfast.dev/floating-ip-pools": "floating"});
-        web["spec"]["topologySpreadConstraints"] = json!([{
+    /// Starts a StatefulSet with a dual-stack Pod on each Node, so that one shares its Node with the
+    /// leader and one with each egress IP. Returns the Pods' IPs, IPv4 first.
+    async fn start_spread_pods(&self, name: &str, annotations: Value) -> Vec<[IpAddr; 2]> {
+        let mut template = self.cluster.in_networks("host-local", pod(name, "", ""));
+        template["metadata"]["annotations"] = annotations;
+        template["spec"]["topologySpreadConstraints"] = json!([{
             "maxSkew": 1,
             "topologyKey": "kubernetes.io/hostname",
             "whenUnsatisfiable": "DoNotSchedule",
-            "labelSelector": {"matchLabels": {"app": "web"}},
+            "labelSelector": {"matchLabels": {"app": name}},
         }]);
-        self.cluster.apply(&[pool, set_of(3, &web)]);
+        self.cluster.apply(&[set_of(3, &template)]);
 
         let mut pods = Vec::new();
         for ordinal in 0..3 {
-            let addresses = self.cluster.running(&format!("web-{ordinal}")).await;
-            let own = addresses[0].parse().expect("an IP");
-            pods.push((own, [10, 88, 201, 10 + ordinal].into()));
+            let addresses = self.cluster.running(&format!("{name}-{ordinal}")).await;
+            pods.push([0, 1].map(|family| ip(&addresses[family])));
         }
         pods
     }
 
+    /// Creates a pool of each family, with the IPs 10 to 19 of a block of the LAN.
+    fn create_pools(&self, name: &str, block: u8, annotations: &Value) -> [String; 2] {
+        let names = [4, 6].map(|family| format!("{name}{family}"));
+        let first = build_ips(block, 10);
+        let last = build_ips(block, 19);
+
+        self.cluster.apply(&[0, 1].map(|family| {
+            json!({
+                "apiVersion": "crd.antrea.io/v1beta1",
+                "kind": "ExternalIPPool",
+                "metadata": {"name": names[family], "annotations": annotations},
+                "spec": {"ipRanges": [{"start": first[family], "end": last[family]}], "nodeSelector": {}},
+            })
+        }));
+        names
+    }
+
+    /// Returns each IP of the Pods with its floating IP.
+    async fn start_floating_pods(&self) -> Vec<(IpAddr, IpAddr)> {
+        let opt_in = json!({"holdfast.dev/floating": "true"});
+        let pools = self.create_pools("floating", FLOATING_BLOCK, &opt_in);
+        let annotations = json!({"holdfast.dev/floating-ip-pools": pools.join(",")});
+
+        let pods = self.start_spread_pods("web", annotations).await;
+        let with_floating_ips =
+            |(own, last): ([IpAddr; 2], u8)| zip(own, build_ips(FLOATING_BLOCK, last));
+        zip(pods, 10..).flat_map(with_floating_ips).collect()
+    }
+
+    /// Starts Pods that a dual-stack Egress selects. Returns each of their IPs with its egress IP.
+    async fn start_egress_pods(&self) -> Vec<(IpAddr, IpAddr)> {
+        let pools = self.create_pools("egress", EGRESS_BLOCK, &json!({}));
+        let egress_ips = build_ips(EGRESS_BLOCK, 10);
+        self.cluster.apply(&[json!({
+            "apiVersion": "crd.antrea.io/v1beta1",
+            "kind": "Egress",
+            "metadata": {"name": "client"},
+            "spec": {
+                "appliedTo": {"podSelector": {"matchLabels": {"app": "client"}}},
+                "externalIPPools": pools,
+                "egressIPs": egress_ips,
+            },
+        })]);
+
+        let pods = self.start_spread_pods("client", json!({})).await;
+        let with_egress_ips = |own: [IpAddr; 2]| zip(own, egress_ips);
+        pods.into_iter().flat_map(with_egress_ips).collect()
+    }
+
     async fn upgrade_and_roll_back(&self, release: Release) {
         let pods = self.cluster.example_ips().await;
+        let egress_pods = self.start_egress_pods().await;
         // Floating IPs came with cluster version 5.
         let floating_pods = if release.version >= 5 {
             self.start_floating_pods().await
@@ -235,6 +290,9 @@ impl Site {
             ("End the rollback window", VERSION, NEWEST),
         ] {
             let mut traffic = Traffic::start(&self.cluster, &pods, [10, 88, 200, 10].into());
+            for &(pod, egress_ip) in &egress_pods {
+                traffic.add_egress_ip(&self.cluster, pod, egress_ip);
+            }
             for &(pod, floating_ip) in &floating_pods {
                 traffic.add_floating_ip(&self.cluster, pod, floating_ip);
             }

@@ -55,6 +55,13 @@ impl Cluster {
         Cluster::start_control_plane(directory, "[fd88::1]:6443")
     }
 
+    /// The same for a cluster whose Nodes, and the Pods of their default network, have both IP
+    /// families.
+    pub fn dual_stack(directory: PathBuf) -> Cluster {
+        std::fs::write(directory.join("dual-stack"), "").expect("writes");
+        Cluster::without_nodes(directory)
+    }
+
     fn start_control_plane(directory: PathBuf, api_server: &str) -> Cluster {
         let names: Vec<String> = (1..=NODE_MAX)
             .map(|number| format!("system:node:node{number}"))

@@ -31,9 +31,14 @@ impl Traffic {
     pub fn start(cluster: &Cluster, pods: &[IpAddr], egress_ip: IpAddr) -> Traffic {
         let mut traffic = Traffic::default();
         for pod in pods {
-            traffic.add_route(&Route::outbound(cluster, *pod, egress_ip));
+            traffic.add_egress_ip(cluster, *pod, egress_ip);
         }
         traffic
+    }
+
+    /// Returns once the Pod leaves from the egress IP.
+    pub fn add_egress_ip(&mut self, cluster: &Cluster, pod: IpAddr, egress_ip: IpAddr) {
+        self.add_route(&Route::outbound(cluster, pod, egress_ip));
     }
 
     /// Returns once both directions of the Pod's floating IP work.
