@@ -3,9 +3,10 @@
 
 use std::fmt;
 
-use netlink_packet_core::Nla;
+use netlink_packet_core::{Nla, NlasIterator, Parseable};
 use netlink_packet_netfilter::nftables::{ExpressionAttribute, Expressions, ListAttribute};
 
+use super::rule::Rule;
 use super::table::{Table, Value};
 use crate::netlink::ip::from_octets;
 
@@ -52,6 +53,23 @@ fn format_expression(expression: &Expressions) -> String {
         .replace("Other(1)", "Accept")
 }
 
+fn format_rule(rule: &Rule) -> String {
+    let mut expressions = Vec::new();
+    for element in NlasIterator::new(&rule.expressions[..]) {
+        let element = ListAttribute::<ExpressionAttribute>::parse(&element.expect("an attribute"));
+        let Ok(ListAttribute::Element(attributes)) = element else {
+            panic!("{element:?} is no expression");
+        };
+
+        for attribute in attributes {
+            if let ExpressionAttribute::Data(data) = attribute {
+                expressions.push(format_expression(&data));
+            }
+        }
+    }
+    expressions.join(" ")
+}
+
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "table {:?} {}", self.id.0, self.id.1)?;
@@ -75,18 +93,7 @@ impl fmt::Display for Table {
                     .unwrap_or_default()
             )?;
             for rule in &chain.rules {
-                let attributes = rule
-                    .expressions
-                    .iter()
-                    .flat_map(|expression| match expression {
-                        ListAttribute::Element(attributes) => attributes,
-                        other => panic!("{other:?} is no expression"),
-                    });
-                let expressions = attributes.filter_map(|attribute| match attribute {
-                    ExpressionAttribute::Data(data) => Some(format_expression(data)),
-                    _ => None,
-                });
-                writeln!(f, "    {}", expressions.collect::<Vec<_>>().join(" "))?;
+                writeln!(f, "    {}", format_rule(rule))?;
             }
         }
         Ok(())

@@ -11,7 +11,7 @@ use netlink_packet_netfilter::nftables::{
 };
 
 use super::encoding;
-use super::rule::{Rule, family_set_name};
+use super::rule::{NFTA_RULE_EXPRESSIONS, Rule, family_set_name};
 use super::table::{Elements, Hook, TableId, Value};
 use crate::netlink::ip::{Family, Networks, from_octets, list_networks_before};
 use crate::netlink::socket::{Attributes, Netlink, Requests, ignore_not_found};
@@ -22,7 +22,6 @@ const NFTA_CHAIN_HOOK: u16 = 4;
 const NFTA_HOOK_DEV: u16 = 3;
 const NFTA_CHAIN_USERDATA: u16 = 12;
 const NFTA_RULE_CHAIN: u16 = 2;
-const NFTA_RULE_EXPRESSIONS: u16 = 4;
 const NFTA_RULE_USERDATA: u16 = 7;
 const NFTA_EXPR_NAME: u16 = 1;
 const NFTA_EXPR_DATA: u16 = 2;

@@ -5,15 +5,16 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use netlink_packet_core::DefaultNla;
+use netlink_packet_core::{DefaultNla, Emitable};
 use netlink_packet_netfilter::nftables::{
     Bitwise, Cmp, DataAttribute, ExpressionAttribute, Expressions, Immediate, ListAttribute,
     Lookup, Meta, MetaKey, Operator, Payload, Register, Verdict, VerdictAttribute,
 };
 
 use crate::netlink::ip::{Family, Mac, octets};
-use crate::netlink::socket::{attribute, encode_attributes, nested_attribute};
+use crate::netlink::socket::{attribute, nested_attribute};
 
+pub(super) const NFTA_RULE_EXPRESSIONS: u16 = 4;
 const REGISTER: Register = Register::Reg1;
 /// [`REGISTER`] as a plain number.
 const NFT_REG_1: u32 = 1;
@@ -59,7 +60,9 @@ pub enum Field {
 #[derive(Clone, Default)]
 pub struct Rule {
     family: Option<Family>,
-    pub(super) expressions: Vec<ListAttribute<ExpressionAttribute>>,
+    /// Encoded as netlink attributes. Each pass builds all rules, and as the netlink crate's types
+    /// they would be most of the agent's heap.
+    pub(super) expressions: Vec<u8>,
     /// The sets in which it must find a key to match.
     pub(super) required_sets: Vec<String>,
 }
@@ -422,10 +425,7 @@ impl Rule {
     /// The rule's comment in the kernel. Rules are compared by it, because the kernel dumps them in
     /// another form.
     pub(super) fn digest(&self) -> String {
-        format!(
-            "{:016x}",
-            xxhash_rust::xxh3::xxh3_64(&encode_attributes(&self.expressions))
-        )
+        format!("{:016x}", xxhash_rust::xxh3::xxh3_64(&self.expressions))
     }
 
     fn family(&self) -> Family {
@@ -590,7 +590,11 @@ impl Rule {
     }
 
     fn push(mut self, expression: Expressions) -> Rule {
-        self.expressions.push(expression.into());
+        let element: ListAttribute<ExpressionAttribute> = expression.into();
+        let start = self.expressions.len();
+
+        self.expressions.resize(start + element.buffer_len(), 0);
+        element.emit(&mut self.expressions[start..]);
         self
     }
 }

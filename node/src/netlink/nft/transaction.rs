@@ -2,7 +2,7 @@
 
 use std::io;
 
-use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_core::{NLA_F_NESTED, NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_netfilter::nftables::{
     self as nft, ChainAttribute, ChainMessage, DevHookNumber, InetHookNumber, NfTablesMessage,
     RuleAttribute, RuleMessage, SetAttribute, SetFlags, SetMessage, TableAttribute, TableFlags,
@@ -15,9 +15,9 @@ use netlink_packet_netfilter::{
 
 use super::encoding::{element_list_message, encode_comment, encode_element};
 use super::present::KernelTable;
-use super::rule::Rule;
+use super::rule::{NFTA_RULE_EXPRESSIONS, Rule};
 use super::table::{Chain, Elements, Hook, Set, SetKind, Table, TableId, Value};
-use crate::netlink::socket::{Netlink, Requests};
+use crate::netlink::socket::{Netlink, Requests, attribute};
 
 /// The elements of one message are one attribute, which has at most 64 KiB.
 const ELEMENTS_MAX: usize = 256;
@@ -231,10 +231,11 @@ impl Transaction {
     }
 
     pub fn append_rule(&mut self, id: TableId, chain: &str, rule: &Rule) {
+        let expressions = attribute(NFTA_RULE_EXPRESSIONS | NLA_F_NESTED, &rule.expressions[..]);
         let attributes = vec![
             RuleAttribute::Table(id.name()),
             RuleAttribute::Chain(chain.to_owned()),
-            RuleAttribute::Expressions(rule.expressions.clone()),
+            RuleAttribute::Other(expressions),
             RuleAttribute::UserData(encode_comment(&rule.digest())),
         ];
         self.push(
