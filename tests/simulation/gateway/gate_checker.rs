@@ -1,6 +1,6 @@
 //! A readiness gate opens only while its Pod's floating IP works.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use holdfast_statemachine::Name;
@@ -20,8 +20,10 @@ const STEADY_TIME: Duration = Duration::from_secs(15);
 pub struct GateChecker {
     /// When the floating IP of each Pod has last worked, by the Pod's UID.
     last_worked: BTreeMap<Name, Instant>,
-    /// When each Node has last reached the gateway.
-    last_gateway: BTreeMap<usize, Instant>,
+    /// The UIDs of the Pods whose mapping a kernel has. It keeps that while its agent restarts.
+    mapped: BTreeSet<Name>,
+    /// Since when each Node has not reached the gateway.
+    gateway_lost_since: BTreeMap<usize, Instant>,
     /// Since when each Node has had an agent and no fault.
     steady_since: BTreeMap<usize, Instant>,
 }
@@ -35,9 +37,11 @@ impl GateChecker {
 
         for (ordinal, pod) in &api.floating.pods {
             let machine = &machines[pod.node];
+            self.record_mapping(pod, machine);
+
             if !pod.is_gate_open
                 && machine.hosts_ip(floating_ip(*ordinal))
-                && self.is_mapped(pod, machine)
+                && self.mapped.contains(&pod.uid)
                 && self.has_way_out(pod.node, machine, now)
             {
                 self.last_worked.insert(pod.uid.clone(), now);
@@ -48,8 +52,10 @@ impl GateChecker {
     /// Call it whenever the time has advanced.
     pub fn record_faults(&mut self, api: &Api, machines: &[Machine], now: Instant) {
         for (node, machine) in machines.iter().enumerate() {
-            if !machine.has_fault(NodeFault::GatewayLost) {
-                self.last_gateway.insert(node, now);
+            if machine.has_fault(NodeFault::GatewayLost) {
+                self.gateway_lost_since.entry(node).or_insert(now);
+            } else {
+                self.gateway_lost_since.remove(&node);
             }
 
             let is_known = api.nodes.get(node).is_some_and(|object| !object.is_deleted);
@@ -79,16 +85,21 @@ impl GateChecker {
         }
     }
 
-    /// The kernel keeps a mapping while its agent restarts.
-    fn is_mapped(&self, pod: &FloatingPod, machine: &Machine) -> bool {
+    fn record_mapping(&mut self, pod: &FloatingPod, machine: &Machine) {
         let Some(map) = machine.programmed_floating_ips() else {
-            return self.last_worked.contains_key(&pod.uid);
+            return;
         };
 
         // An agent of 0.5.0 confirms only the epoch, which precedes the Pod IP.
         let needs_pod_ip = machine.last_release > Release::Fifth;
-        map.iter()
-            .any(|item| *item.pod_uid == *pod.uid && !(needs_pod_ip && item.pod_ip.is_empty()))
+        let is_mapped = map
+            .iter()
+            .any(|item| *item.pod_uid == *pod.uid && !(needs_pod_ip && item.pod_ip.is_empty()));
+        if is_mapped {
+            self.mapped.insert(pod.uid.clone());
+        } else {
+            self.mapped.remove(&pod.uid);
+        }
     }
 
     /// A site where no Node has a gateway only talks to its LAN.
@@ -98,10 +109,10 @@ impl GateChecker {
             Release::Current => Duration::ZERO,
             _ => NOTICE_TIME,
         };
-        let last_gateway = self.last_gateway.get(&node);
+        let lost_since = self.gateway_lost_since.get(&node);
         let mut steady = self.steady_since.values();
 
-        last_gateway.is_some_and(|at| now <= *at + notice_time)
+        lost_since.is_none_or(|since| now < *since + notice_time)
             || !steady.any(|since| now >= *since + STEADY_TIME)
     }
 }

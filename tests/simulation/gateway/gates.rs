@@ -284,3 +284,21 @@ fn only_an_older_agent_opens_a_gate_on_an_answer_from_before_the_pod() {
         assert!(!world.is_gate_open(1), "{release:?}");
     }
 }
+
+#[test]
+fn a_mapping_counts_while_its_agent_restarts_and_the_site_loses_its_gateway() {
+    let mut world = start(4, Release::Current);
+    world.run_for(5_000);
+    world.add_fault(0, NodeFault::GatewayLost, FOREVER);
+    world.start_floating_pod(0, 0);
+    world.run_for(3_000);
+
+    world.upgrade_agent(0, 20_000);
+    world.run_for(1_000);
+    assert!(!world.is_gate_open(0));
+
+    for node in 1..4 {
+        world.add_fault(node, NodeFault::GatewayLost, FOREVER);
+    }
+    world.expect_within(8_000, "the gate opens", |world| world.is_gate_open(0));
+}
