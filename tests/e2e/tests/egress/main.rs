@@ -109,11 +109,9 @@ const TRAFFIC: &[Case<Lab>] = &[
     case!(explain::the_list_and_the_status_count_the_selected_pods),
     case!(transactions::a_node_whose_state_does_not_change_commits_none),
     case!(transactions::pod_churn_does_not_starve_iptables_save),
-    case!(transactions::a_rollout_of_floating_ips_leaves_other_nodes_gaps),
     case!(neighbours::their_marks_change_nothing_and_their_damage_is_repaired),
     case!(bgp::a_policy_announces_both_families_and_a_wrong_password_is_shown),
     case!(bgp::a_power_cut_costs_little_more_than_on_l2),
-    case!(bgp::the_newer_placement_wins_and_a_crash_leaves_no_route),
     case!(bgp::a_drain_keeps_connections_and_an_upgrade_loses_no_packet),
     case!(bgp::the_route_of_a_nodes_own_daemon_ends_with_the_lease),
     case!(fencing::faults_never_give_a_routed_address_two_nodes),
@@ -241,11 +239,13 @@ const SCOPES: &[Case<Lab>] = &[
 
 const UNTIDY: &[Case<Lab>] = &[case!(untidy::every_ip_passes_what_a_plain_snat_passes)];
 
-/// These bound the time of a move, with all the agents' work. Beside another suite on two cores, a
-/// data plane waits four times as long for a core as it runs.
+/// These bound the time of a move, with all the agents' work, or that of an `iptables-save`. Beside
+/// another suite on two cores, a data plane waits four times as long for a core as it runs.
 const TIMED: &[Case<Lab>] = &[
     case!(links::a_short_lease_fails_over_soon_and_empties_the_route_link),
     case!(routers::a_routers_graceful_restart_moves_nothing_and_without_a_helper_an_upgrade_does),
+    case!(transactions::a_rollout_of_floating_ips_leaves_other_nodes_gaps),
+    case!(bgp::the_newer_placement_wins_and_a_crash_leaves_no_route),
     case!(moves::more_than_30000_connections_survive_each_kind_of_move),
 ];
 
