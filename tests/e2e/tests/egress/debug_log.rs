@@ -24,7 +24,7 @@ pub fn it_follows_an_assignment_and_a_pass(lab: &mut Lab) {
 
     for [message, field] in [
         ["starting a pass", address.as_str()],
-        ["claiming an egress IP", address.as_str()],
+        ["claiming an IP", address.as_str()],
         ["reconciled the nftables rules", "has_changed=true"],
         ["reconciled the addresses", "has_changed=true"],
         ["hosting egress IPs", address.as_str()],
