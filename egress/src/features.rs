@@ -136,7 +136,10 @@ impl RequiredFeatures {
             for (item, state) in items {
                 let text = match (&item.place, &*state) {
                     (_, AddressState::Unplaced) => format!("no Node is eligible: {why}"),
-                    (Place::On(node), AddressState::Blocked(cause)) if nodes.contains(node) => {
+                    (
+                        Place::On(node),
+                        AddressState::Blocked(cause) | AddressState::Failed(_, cause),
+                    ) if nodes.contains(node) => {
                         format!("{cause}; {why}")
                     }
                     _ => continue,

@@ -68,6 +68,8 @@ pub enum AddressState {
     /// Placed on this Node, but not yet sent to its agent, for this reason.
     Waiting(Name, String),
     Configuring(Name),
+    /// Assigned to this Node, which reports this obstacle and keeps trying.
+    Failed(Name, String),
     Hosted(Name),
     /// This Node hosts it, but traffic may not pass, for this reason.
     Impaired(Name, String),
@@ -80,6 +82,7 @@ impl AddressState {
         match self {
             AddressState::Waiting(node, _)
             | AddressState::Configuring(node)
+            | AddressState::Failed(node, _)
             | AddressState::Hosted(node)
             | AddressState::Impaired(node, _) => Some(node),
             AddressState::Unplaced | AddressState::Blocked(_) => None,
@@ -98,7 +101,9 @@ impl AddressState {
     pub fn to_realised(&self, address: IpAddr) -> Realised {
         match self {
             AddressState::Unplaced => Realised::Unplaced,
-            AddressState::Blocked(why) => Realised::Blocked(why.clone()),
+            AddressState::Blocked(why) | AddressState::Failed(_, why) => {
+                Realised::Blocked(why.clone())
+            }
             AddressState::Waiting(node, why) => {
                 Realised::Pending(format!("{address} is assigned to Node {node}, but {why}"))
             }

@@ -350,7 +350,9 @@ fn name_gauge(state: &AddressState) -> &'static str {
         AddressState::Hosted(_) => "realised",
         AddressState::Unplaced => "unplaced",
         AddressState::Waiting(..) | AddressState::Configuring(_) => "pending",
-        AddressState::Blocked(_) | AddressState::Impaired(..) => "blocked",
+        AddressState::Blocked(_) | AddressState::Failed(..) | AddressState::Impaired(..) => {
+            "blocked"
+        }
     }
 }
 
@@ -398,7 +400,7 @@ fn log_transition(
         AddressState::Hosted(to) => {
             info!(egress, %address, from, %to, after_ms, down_ms, "the {kind} is hosted");
         }
-        AddressState::Blocked(why) => {
+        AddressState::Blocked(why) | AddressState::Failed(_, why) => {
             warn!(egress, %address, from, why, "the {kind} cannot be hosted");
         }
         AddressState::Impaired(node, why) if is_waiting_for_pod => {

@@ -48,6 +48,7 @@ impl Coordinator {
 
     fn update_route_sources(&mut self, states: &[AddressState]) {
         let mut sources = Sources::new();
+        let mut failed = Vec::new();
         let mut previous = std::mem::take(&mut self.shared_ports);
         for (item, state) in self.placements.list_egress_ips().zip(states) {
             let shared = self
@@ -80,7 +81,22 @@ impl Coordinator {
                     shared_block: if keeps_ports { 0 } else { block },
                 }
             });
-            sources.entry(item.egress.clone()).or_default().extend(exit);
+            let exits = sources.entry(item.egress.clone()).or_default();
+            if matches!(state, AddressState::Failed(..)) {
+                failed.extend(exit.map(|exit| (&item.egress, exit)));
+            } else {
+                exits.extend(exit);
+            }
+        }
+
+        // A failed IP keeps the Pods that have no other. Without them, its Node would need fewer
+        // rules and succeed, and then fail again with them.
+        for (egress, exit) in failed {
+            let exits = sources.entry(egress.clone()).or_default();
+            let is_alternative = |other: &Exit| other.address.is_ipv4() == exit.address.is_ipv4();
+            if !exits.iter().any(is_alternative) {
+                exits.push(exit);
+            }
         }
         self.routes.set_sources(sources);
     }

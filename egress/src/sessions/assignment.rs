@@ -424,7 +424,8 @@ impl Sessions {
                 AddressState::Impaired(node.clone(), why)
             }
             (Some(v1::CarriedAddress { obstacle, .. }), _) if !obstacle.is_empty() => {
-                AddressState::Blocked(format!("Node {node} cannot host {address}: {obstacle}"))
+                let why = format!("Node {node} cannot host {address}: {obstacle}");
+                AddressState::Failed(node.clone(), why)
             }
             _ => AddressState::Configuring(node.clone()),
         }

@@ -33,6 +33,7 @@ fn create_large_egress(lab: &Lab) {
     lab.objects
         .create_egress_with("large", &pods, json!({"externalIPPool": "large"}));
     Route::of_many(200, Outside.addresses()[V4]).expect_dropped();
+    Route::new(Pod(1, 'a'), Outside, V4).expect_dropped();
 }
 
 fn set_buffers(lab: &mut Lab, nodes: &[u8], bytes: usize) {
@@ -67,6 +68,14 @@ pub fn an_ip_whose_rules_are_refused_fails_alone_and_moves_once(lab: &mut Lab) {
     local.expect_dropped();
     assert_eq!(lab.replicas.history(large, revision), [1]);
     assert_eq!(lab.replicas.warnings(1, &[TOO_LARGE]).len(), 1);
+
+    // It must not come up between two failures.
+    let log = lab.agent(1).log();
+    let of_large: Vec<_> = log.iter().filter(|line| line.contains(LARGE)).collect();
+    assert!(
+        matches!(of_large[..], [only] if only.contains(TOO_LARGE)),
+        "{of_large:#?}"
+    );
 
     set_buffers(lab, &[1], LARGE_BUFFER);
     local.expect_source(large);
