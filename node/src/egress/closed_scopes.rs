@@ -8,12 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::{Duration, Instant};
 
+use holdfast_backoff::ExponentialBackoff;
 use tracing::debug;
 
 use super::faults::Scope;
 
-/// How long a scope stays closed, unless its rules change.
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a scope stays closed, by the number of its relapses.
+const RETRY_BACKOFF: ExponentialBackoff = ExponentialBackoff {
+    min: Duration::from_secs(5),
+    max: Duration::from_mins(5),
+    jitter: 0.0,
+};
+/// A scope *relapses* if it is refused so soon after it has opened again. That happens to an IP
+/// whose Pods use another IP while it is closed, and whose rules fit only without them.
+const RELAPSE_WINDOW: Duration = Duration::from_secs(30);
 /// The most scopes that are tried as the only cause of a refusal. Each trial builds all tables.
 const SINGLE_TRIALS_MAX: usize = 32;
 
@@ -24,6 +32,13 @@ struct Refusal {
     why: String,
     digest: u64,
     retry_at: Instant,
+    relapses: u32,
+}
+
+impl Refusal {
+    fn is_retry_due(&self, digest: u64, now: Instant) -> bool {
+        now >= self.retry_at || (digest != self.digest && self.relapses == 0)
+    }
 }
 
 /// How a scope's rules compare with the kernel's. The first is the likeliest to be refused.
@@ -36,6 +51,8 @@ enum Change {
 
 pub struct ClosedScopes {
     closed: BTreeMap<Scope, Refusal>,
+    /// When each scope has opened again, and its relapses until then.
+    reopened: BTreeMap<Scope, (Instant, u32)>,
     written: Digests,
 }
 
@@ -44,6 +61,7 @@ impl ClosedScopes {
     pub fn new(inherited: impl Iterator<Item = Scope>) -> ClosedScopes {
         ClosedScopes {
             closed: BTreeMap::new(),
+            reopened: BTreeMap::new(),
             written: inherited.map(|scope| (scope, 0)).collect(),
         }
     }
@@ -69,6 +87,8 @@ impl ClosedScopes {
         mut write: impl FnMut(&BTreeSet<Scope>) -> io::Result<()>,
     ) -> io::Result<()> {
         let known: BTreeSet<Scope> = self.closed.keys().copied().collect();
+        self.reopened
+            .retain(|_, (since, _)| now < *since + RELAPSE_WINDOW);
 
         // The first failure may be a race with another writer, for which nothing must close.
         let mut closed = match write(&known).or_else(|_| write(&known)) {
@@ -81,26 +101,36 @@ impl ClosedScopes {
             let is_due = self
                 .closed
                 .get(&scope)
-                .is_none_or(|refusal| refusal.digest != digest || now >= refusal.retry_at);
+                .is_none_or(|refusal| refusal.is_retry_due(digest, now));
             if !is_due || !closed.remove(&scope) {
                 continue;
             }
 
-            self.closed.remove(&scope);
+            let previous = self.closed.remove(&scope);
             if let Err(error) = write(&closed) {
                 closed.insert(scope);
-                let refusal = Refusal {
-                    why: error.to_string(),
-                    digest,
-                    retry_at: now + RETRY_INTERVAL,
-                };
-                self.closed.insert(scope, refusal);
+                self.record_refusal(scope, digest, &error, now);
+            } else if let Some(previous) = previous {
+                self.reopened.insert(scope, (now, previous.relapses));
             }
         }
 
         self.written.clone_from(wanted);
         self.written.retain(|scope, _| !closed.contains(scope));
         Ok(())
+    }
+
+    fn record_refusal(&mut self, scope: Scope, digest: u64, error: &io::Error, now: Instant) {
+        let reopened = self.reopened.remove(&scope);
+        let relapses = reopened.map_or(0, |(_, relapses)| relapses + 1);
+
+        let refusal = Refusal {
+            why: error.to_string(),
+            digest,
+            retry_at: now + RETRY_BACKOFF.delay_after(relapses),
+            relapses,
+        };
+        self.closed.insert(scope, refusal);
     }
 
     /// Closes more and more scopes until the kernel takes the tables, and returns those. A scope

@@ -54,8 +54,10 @@ fn exactly_the_refused_scopes_close_and_no_unchanged_one_is_interrupted() {
         let mut kernel = Kernel::default();
         let mut wanted = Digests::new();
         let mut now = Instant::now();
+        let mut has_recovered = BTreeSet::new();
 
         for digest in 1..30 {
+            let was_refused = kernel.refused.clone();
             let mut steady = kernel.commits.last().cloned().unwrap_or_default();
             for _ in 0..random.random_range(0..4) {
                 let scope = name_scope(random.random_range(0..8));
@@ -67,6 +69,13 @@ fn exactly_the_refused_scopes_close_and_no_unchanged_one_is_interrupted() {
                     _ => drop(wanted.insert(scope, digest)),
                 }
             }
+
+            // A scope that soon fails again stays closed for longer, which has its own test.
+            let is_relapse = |scope: &Scope| has_recovered.contains(scope);
+            if kernel.refused.iter().any(is_relapse) {
+                now += Duration::from_secs(30);
+            }
+            has_recovered = &(&has_recovered | &was_refused) - &kernel.refused;
 
             now += Duration::from_secs(random.random_range(0..7));
             kernel.run_pass(&mut scopes, &wanted, now);
@@ -122,6 +131,28 @@ fn a_closed_scope_is_tried_again_every_few_seconds_and_opens_by_itself() {
     assert_eq!((kernel.attempts, scopes.list().count()), (1, 1));
     kernel.run_pass(&mut scopes, &wanted, start + Duration::from_secs(5));
     assert_eq!(scopes.list().count(), 0);
+}
+
+#[test]
+fn a_scope_that_fits_only_while_it_is_closed_opens_ever_more_rarely() {
+    let scope = name_scope(1);
+    let start = Instant::now();
+    let mut scopes = ClosedScopes::new([].into_iter());
+    let mut kernel = Kernel::default();
+
+    let mut openings = Vec::new();
+    for second in 0..1_000 {
+        // Its Pods use it only while it is open.
+        let has_pods = scopes.list().count() == 0;
+        kernel.refused = has_pods.then_some(scope).into_iter().collect();
+        let wanted = Digests::from([(scope, has_pods.into())]);
+
+        kernel.run_pass(&mut scopes, &wanted, start + Duration::from_secs(second));
+        if scopes.list().count() == 0 {
+            openings.push(second);
+        }
+    }
+    assert_eq!(openings, [1, 12, 33, 74, 155, 316, 617, 918]);
 }
 
 #[test]
