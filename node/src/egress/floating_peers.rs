@@ -46,8 +46,9 @@ impl FloatingPeers {
             // Every Pod reaches its own floating IP from that IP.
             false
         } else if source == client {
-            // It came by the LAN, from a peer that has since moved to this Node.
-            self.hosted.contains(&client) && self.hosted.contains(&dialled)
+            // It came by the LAN, from a peer that has since moved to this Node. It need not have
+            // been for this Node: a neighbour's cache may have led it here.
+            self.hosted.contains(&client) && leads_to(&self.ranges)
         } else {
             // The client has left this Node, or is no longer a peer.
             pooled.contains(source) && leads_to(pooled)

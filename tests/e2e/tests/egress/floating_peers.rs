@@ -9,7 +9,7 @@ use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::floating::{APART, create_pools_apart, open_pools, start_pod};
 use holdfast_e2e::lab::flows::Flows;
-use holdfast_e2e::lab::host::Host::{self, Outside, Pod};
+use holdfast_e2e::lab::host::Host::{self, Node, Outside, Pod};
 use holdfast_e2e::lab::host::{Dual, V4, V6, of_pools};
 use holdfast_e2e::lab::objects::POOLS;
 use holdfast_e2e::lab::route::{PORT, Route};
@@ -116,6 +116,42 @@ pub fn they_keep_their_ips_and_ports_through_every_move(lab: &mut Lab) {
             });
         }
     }
+}
+
+/// After a move, a neighbour's cache leads to the previous Node for a moment.
+pub fn packets_that_went_astray_block_no_later_move(lab: &mut Lab) {
+    lab.objects.set_peer_source(&POOLS, Some("floating-ip"));
+    open_pools(lab, "true");
+    let a = Member::start(lab, Pod(4, 'a'), POOLS, of_pools(50));
+    let mut b = Member::start(lab, Pod(1, 'b'), POOLS, of_pools(51));
+    expect_peers([&a, &b]);
+
+    for (node, link, from, to, unanswered) in [(1, "eth0", &b, &a, 2), (4, "pods", &a, &b, 0)] {
+        for (family, address) in to.addresses.into_iter().enumerate() {
+            let entry = format!("{address} dev {link}");
+            lab.change(
+                Node(node),
+                &format!("ip neighbour replace {entry} lladdr 02:88:00:00:00:02"),
+                &format!("ip neighbour flush to {entry} nud all"),
+            );
+
+            let bind = || UdpSocket::bind((from.home.addresses()[family], SIP_PORT));
+            let socket = from.home.enter(bind).expect("binds");
+            socket.send_to(b"x", (address, SIP_PORT)).expect("sends");
+        }
+
+        until(
+            "node2 has tracked the packets",
+            || Node(2).shell("cat /proc/net/nf_conntrack"),
+            |entries| entries.matches("dport=5060 [UNREPLIED]").count() == unanswered,
+        );
+    }
+    for node in [1, 4] {
+        Node(node).shell("ip neighbour flush nud permanent");
+    }
+
+    b.move_to(lab, Pod(2, 'b'));
+    expect_peers([&a, &b]);
 }
 
 pub fn only_the_pods_of_two_such_pools_change_their_source(lab: &mut Lab) {
