@@ -21,6 +21,9 @@ use crate::netlink::ranges::Ranges;
 use crate::netlink::socket::Netlink;
 use crate::netlink::tickle;
 
+/// After so many listings, the next pass continues.
+const PEER_SWEEPS_MAX: usize = 8;
+
 /// The NAT mappings of the selected Pods as of the last conntrack sweep.
 pub struct ConntrackSweeper {
     mappings: Mappings,
@@ -482,11 +485,22 @@ pub fn sweep_inbound(
     });
     Entry::remove_all(netlink, &stale)?;
 
-    // A peer's packet may have clashed with one of those entries since they were listed.
     if stale.is_empty() || plan.floating.peers.pods.is_empty() {
         return Ok(());
     }
-    Entry::remove_all(netlink, &Entry::list(netlink, has_stale_source)?)
+
+    // A peer's packet may have clashed with one of those entries since they were listed. Its own
+    // entry is then stale, and the next packet of the other peer may clash with that.
+    for _ in 0..PEER_SWEEPS_MAX {
+        let clashed = Entry::list(netlink, has_stale_source)?;
+        if clashed.is_empty() {
+            return Ok(());
+        }
+        Entry::remove_all(netlink, &clashed)?;
+    }
+    Err(io::Error::other(
+        "the ports of a flow between floating IPs keep clashing",
+    ))
 }
 
 /// The value for a connection's Pod, and its destination after DNAT.
