@@ -9,6 +9,7 @@ use holdfast_statemachine::command::{Operator, Requirement, Selector};
 use holdfast_statemachine::{Action, Name};
 
 use super::annotations::{self, Fault, Site};
+use super::identity::owning_stateful_set;
 use super::labels;
 use super::translated::{Extension, Translated, Warning};
 
@@ -335,7 +336,5 @@ impl Diagnostics {
 /// Whether the object is a Pod whose StatefulSet gets the warnings for it. Other workloads are not
 /// watched, so their Pods get them.
 fn has_checked_template(object: &Object) -> bool {
-    let owner = object.metadata().controller();
-    object.kind() == Kind::Pod
-        && owner.is_some_and(|owner| *owner.kind == *Kind::StatefulSet.name())
+    object.kind() == Kind::Pod && owning_stateful_set(object.metadata()).is_some()
 }
