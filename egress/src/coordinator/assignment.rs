@@ -91,12 +91,12 @@ impl Coordinator {
 
         // A failed IP keeps the Pods that have no other. Without them, its Node would need fewer
         // rules and succeed, and then fail again with them.
+        failed.retain(|(egress, exit)| {
+            let mut others = sources[*egress].iter();
+            others.all(|other| other.address.is_ipv4() != exit.address.is_ipv4())
+        });
         for (egress, exit) in failed {
-            let exits = sources.entry(egress.clone()).or_default();
-            let is_alternative = |other: &Exit| other.address.is_ipv4() == exit.address.is_ipv4();
-            if !exits.iter().any(is_alternative) {
-                exits.push(exit);
-            }
+            sources.entry(egress.clone()).or_default().push(exit);
         }
         self.routes.set_sources(sources);
     }
