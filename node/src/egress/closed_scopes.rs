@@ -76,6 +76,14 @@ impl ClosedScopes {
         self.closed.retain(|scope, _| is_needed(*scope));
     }
 
+    /// Only the Node of an IP has the rules that relapse. Once the IP has moved on, the rules for
+    /// this Node's own Pods must not wait.
+    pub fn retain_relapses(&mut self, is_assigned: impl Fn(Scope) -> bool) {
+        self.reopened.retain(|scope, _| is_assigned(*scope));
+        self.closed
+            .retain(|scope, refusal| refusal.relapses == 0 || is_assigned(*scope));
+    }
+
     /// Writes as many of the `wanted` scopes as the kernel takes. `write` commits the tables, with
     /// rules that drop in place of the scopes that it is given.
     ///

@@ -240,10 +240,11 @@ impl Forwarder {
 
         // An assigned IP has no rules while it is probed for, which says nothing about its fault.
         let wanted = plan.digest_scopes();
-        self.closed.retain(|scope| match scope {
-            Scope::Ip(address) if plan.orders.assignments.contains_key(&address) => true,
-            _ => wanted.contains_key(&scope),
-        });
+        let is_assigned =
+            |scope| matches!(scope, Scope::Ip(ip) if plan.orders.assignments.contains_key(&ip));
+        self.closed
+            .retain(|scope| is_assigned(scope) || wanted.contains_key(&scope));
+        self.closed.retain_relapses(is_assigned);
 
         let mut was_missing = false;
         let write = |closed: &BTreeSet<Scope>| {

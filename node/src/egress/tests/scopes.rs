@@ -153,6 +153,12 @@ fn a_scope_that_fits_only_while_it_is_closed_opens_ever_more_rarely() {
         }
     }
     assert_eq!(openings, [1, 12, 33, 74, 155, 316, 617, 918]);
+
+    // The IP moves to another Node, and this one's Pods still use it.
+    scopes.retain_relapses(|_| false);
+    let wanted = Digests::from([(scope, 2)]);
+    kernel.run_pass(&mut scopes, &wanted, start + Duration::from_secs(1_000));
+    assert_eq!(scopes.list().count(), 0);
 }
 
 #[test]
