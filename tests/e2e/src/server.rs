@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 /// Kills a process when its own standard input ends. That happens when the test's process ends.
 const GUARD: &str = "read -r _ || kill -9 \"$1\"";
 
-/// Makes an empty directory for logs and data, `target/e2e/PROGRAM/NAME`. It stays until this
-/// program's next run.
+/// Makes an empty directory for logs and data, `target/e2e/TIER/NAME`. It stays until this
+/// tier's next run.
 pub fn log_directory(name: &str) -> PathBuf {
     static OF_PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
         let path = std::env::current_exe().expect("this program");
@@ -19,9 +19,11 @@ pub fn log_directory(name: &str) -> PathBuf {
             .canonicalize()
             .expect("the repository");
         // Cargo appends a hash to the name.
-        let directory = root
-            .join("target/e2e")
-            .join(file.split('-').next().unwrap_or_default());
+        let program = file.split('-').next().unwrap_or_default();
+        // The tiers of the CNIs share one program, and may run side by side.
+        let tier = std::env::var("HOLDFAST_CNI").unwrap_or_else(|_| program.to_owned());
+
+        let directory = root.join("target/e2e").join(tier);
         drop(std::fs::remove_dir_all(&directory));
         directory
     });
