@@ -30,7 +30,7 @@ enum Gap {
     GatewaySilent,
 }
 
-/// What this leader knows of a Pod's floating IP, as long as no fault contradicts it.
+/// The readiness state of a Pod's floating IP. A fault resets it.
 #[derive(Clone, Copy, PartialEq)]
 enum Knowledge {
     /// The Pod is older than this leader.
@@ -148,7 +148,7 @@ impl<'a> Evidence<'a> {
     }
 }
 
-/// What this leader knows of the floating IPs.
+/// Tracks the readiness state of each floating IP during this leader's term.
 pub struct Readiness {
     /// Each with the revision of the Pod and sandbox that it applies to.
     known: BTreeMap<IpAddr, (Revision, Knowledge)>,
