@@ -23,6 +23,8 @@ pub struct Exit {
     pub node: Name,
     /// Whether that Node already hosts the IP.
     pub is_hosted: bool,
+    /// Whether that Node cannot host it. It is then available only if its whole family has failed.
+    pub has_failed: bool,
     /// The ports for connections beyond a Pod's block. With 0, the Egress keeps its source ports.
     pub shared_block: u32,
 }
@@ -83,6 +85,13 @@ impl Balancer {
                 .iter()
                 .filter(move |it| it.address.is_ipv4() == pod.is_ipv4())
         };
+        let own = exits().find(|it| Some(it.address) == source);
+
+        // Without its Pods, a failed IP would need fewer rules and succeed, and then fail again.
+        if own.is_some_and(|own| own.has_failed) {
+            return own;
+        }
+
         let zone = match self.balance_mode(egress) {
             Balance::First => return exits().next(),
             Balance::Spread => None,
@@ -92,7 +101,7 @@ impl Balancer {
         let load = |exit: &Exit| self.users.get(&exit.address).map_or(0, |it| it.count);
         // An address that no Node hosts yet has few Pods, and would otherwise get all new ones.
         let best = exits().min_by_key(|it| (!is_near(it), !it.is_hosted, load(it)))?;
-        let Some(own) = exits().find(|it| Some(it.address) == source) else {
+        let Some(own) = own else {
             return Some(best);
         };
         // A Pod does not return to its zone before traffic passes there.

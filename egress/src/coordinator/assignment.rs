@@ -67,6 +67,7 @@ impl Coordinator {
                 .steering
                 .get(&item.egress)
                 .is_some_and(|steering| steering.keeps_ports);
+            let has_failed = matches!(state, AddressState::Failed(..));
             let exit = state.node().map(|node| {
                 let agent = self.sessions.agents.get(node);
                 let boot = agent.and_then(|agent| Some(&agent.desired.as_ref()?.boot));
@@ -78,19 +79,19 @@ impl Coordinator {
                     address: item.address,
                     node: node.clone(),
                     is_hosted,
+                    has_failed,
                     shared_block: if keeps_ports { 0 } else { block },
                 }
             });
             let exits = sources.entry(item.egress.clone()).or_default();
-            if matches!(state, AddressState::Failed(..)) {
+            if has_failed {
                 failed.extend(exit.map(|exit| (&item.egress, exit)));
             } else {
                 exits.extend(exit);
             }
         }
 
-        // A failed IP keeps the Pods that have no other. Without them, its Node would need fewer
-        // rules and succeed, and then fail again with them.
+        // A failed IP keeps the Pods that have no other.
         failed.retain(|(egress, exit)| {
             let mut others = sources[*egress].iter();
             others.all(|other| other.address.is_ipv4() != exit.address.is_ipv4())

@@ -35,6 +35,7 @@ fn exit(number: u8, node: &str) -> Exit {
         address: [192, 0, 2, number].into(),
         node: node.into(),
         is_hosted: true,
+        has_failed: false,
         shared_block: 6,
     }
 }
@@ -179,6 +180,30 @@ fn pods_are_spread_evenly_and_only_those_of_a_lost_address_move() {
         "1333112",
         "an address that returns gets only new Pods"
     );
+}
+
+#[test]
+fn pods_do_not_leave_one_failed_ip_for_another() {
+    let egress = Name::from("e");
+    let failed = |number: u8, node: &str| Exit {
+        is_hosted: false,
+        has_failed: true,
+        ..exit(number, node)
+    };
+
+    for balance in [Balance::First, Balance::Spread, Balance::Zone] {
+        let mut routes = Routes::default();
+        routes.set_balances(balanced(balance), HashMap::new());
+        routes.set_all_pods((0..3).map(|number| (pod_ip(number), pod("a", Some("e"), None))));
+        routes.set_exits(&egress, vec![exit(2, "c")]);
+        assert_eq!(sources(&mut routes, 3), "222");
+
+        routes.set_exits(&egress, vec![failed(1, "b"), failed(2, "c")]);
+        assert_eq!(sources(&mut routes, 3), "222", "{balance:?}");
+
+        routes.set_exits(&egress, vec![exit(1, "b")]);
+        assert_eq!(sources(&mut routes, 3), "111", "{balance:?}");
+    }
 }
 
 #[test]
