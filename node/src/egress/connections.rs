@@ -21,7 +21,7 @@ use crate::netlink::ranges::Ranges;
 use crate::netlink::socket::Netlink;
 use crate::netlink::tickle;
 
-/// After so many listings, the next pass continues.
+/// A clash that outlasts so many listings is between two live flows.
 const PEER_SWEEPS_MAX: usize = 8;
 
 /// The NAT mappings of the selected Pods as of the last conntrack sweep.
@@ -498,9 +498,10 @@ pub fn sweep_inbound(
         }
         Entry::remove_all(netlink, &clashed)?;
     }
-    Err(io::Error::other(
-        "the ports of a flow between floating IPs keep clashing",
-    ))
+
+    // One socket may reach a peer both directly and through a Service.
+    warn!("two UDP flows between floating IPs need the same ports, so one keeps another port");
+    Ok(())
 }
 
 /// The value for a connection's Pod, and its destination after DNAT.

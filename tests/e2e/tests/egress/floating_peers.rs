@@ -4,6 +4,8 @@ use std::fs;
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::path::Path;
+use std::sync::Arc;
+use std::thread;
 
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
@@ -16,6 +18,8 @@ use holdfast_e2e::lab::route::{PORT, Route};
 use holdfast_e2e::lab::wait::{PATIENCE, until};
 use holdfast_e2e::server::Server;
 use holdfast_e2e::tools::tool;
+
+use crate::parties::add_rule;
 
 const SIP_PORT: u16 = 5_060;
 /// Their Pods are behind a routed bridge, on links of their own, and bridged to the LAN.
@@ -152,6 +156,45 @@ pub fn packets_that_went_astray_block_no_later_move(lab: &mut Lab) {
 
     b.move_to(lab, Pod(2, 'b'));
     expect_peers([&a, &b]);
+}
+
+/// Both flows would have the same reply tuple, so no sweep can give both their own port.
+pub fn a_socket_that_also_uses_a_service_keeps_no_sweep_busy(lab: &mut Lab) {
+    lab.objects.set_peer_source(&POOLS, Some("floating-ip"));
+    let [a, b] = start_pair(lab);
+    expect_peers([&a, &b]);
+
+    let destinations = [b.addresses[V4], [10, 96, 0, 50].into()];
+    add_rule(
+        lab,
+        Node(1),
+        "inet proxy",
+        "nat hook prerouting priority -100",
+        &format!("ip daddr 10.96.0.50 dnat ip to {}", b.addresses[V4]),
+    );
+    let bind = || UdpSocket::bind((a.home.addresses()[V4], SIP_PORT));
+    let owner = Arc::new(a.home.enter(bind).expect("binds"));
+    let earlier_lines = lab.agent(1).log().len();
+
+    let borrowed = Arc::downgrade(&owner);
+    let sender = thread::spawn(move || {
+        while let Some(socket) = borrowed.upgrade() {
+            for destination in destinations {
+                drop(socket.send_to(b"x", (destination, SIP_PORT)));
+            }
+        }
+    });
+
+    // A change of node1's floating IPs starts a sweep.
+    let third = Member::start(lab, Pod(1, 'b'), POOLS, of_pools(52));
+    third.expect_client(Outside, Outside.addresses());
+    lab.agent(1).expect_renewals(2);
+    drop(owner);
+    sender.join().expect("it ends with its socket");
+
+    let log = lab.agent(1).log().split_off(earlier_lines);
+    let failures: Vec<_> = log.iter().filter(|it| it.contains("may stall")).collect();
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 pub fn only_the_pods_of_two_such_pools_change_their_source(lab: &mut Lab) {

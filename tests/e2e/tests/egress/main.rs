@@ -207,6 +207,7 @@ const FLOATING: &[Case<Lab>] = &[
     case!(long_lease::by_default_it_stops_with_the_quorum_and_the_witnesses),
     case!(long_lease::a_reboot_ends_the_restart_lease_and_a_wiped_run_directory_does_not),
     case!(floating_peers::packets_that_went_astray_block_no_later_move),
+    case!(floating_peers::a_socket_that_also_uses_a_service_keeps_no_sweep_busy),
     case!(floating_peers::they_keep_their_ips_and_ports_through_every_move),
     case!(floating_peers::only_the_pods_of_two_such_pools_change_their_source),
     case!(floating_peers::no_restart_and_no_misspelling_interrupts_them),
