@@ -441,6 +441,23 @@ impl Adoption {
         let (actions, outdated) = self
             .ledger
             .read(|it| WaitingPools::new(it, self.mode).plan_activation(&items, in_use, &gone));
+        self.propose_pool_updates(actions).await?;
+        self.revoke_grants(&outdated).await?;
+
+        let actions = self
+            .ledger
+            .read(|it| WaitingPools::new(it, self.mode).plan_inheritance(&items));
+        self.propose_pool_updates(actions).await?;
+
+        // Even if nothing was revoked, this lets the pools take effect: R16.38.
+        self.propose(Adopt::Revoke(Vec::new())).await?;
+        let items = restored.filter_unrecorded(self.collect_claims(services).await.0.concat());
+        Ok(self
+            .ledger
+            .read(|it| WaitingPools::new(it, self.mode).find_blocker(&items)))
+    }
+
+    async fn propose_pool_updates(&self, actions: Vec<Action>) -> Result<(), Deposed> {
         for action in actions {
             if let Some(why) = self.propose_with_retry(action).await? {
                 warn!(
@@ -449,13 +466,7 @@ impl Adoption {
                 );
             }
         }
-        self.revoke_grants(&outdated).await?;
-        // Even if nothing was revoked, this lets the pools take effect: R16.38.
-        self.propose(Adopt::Revoke(Vec::new())).await?;
-        let items = restored.filter_unrecorded(self.collect_claims(services).await.0.concat());
-        Ok(self
-            .ledger
-            .read(|it| WaitingPools::new(it, self.mode).find_blocker(&items)))
+        Ok(())
     }
 
     /// The ledger's pools whose deletion the API server confirms.

@@ -8,11 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::{AdoptItem, Mode};
-use holdfast_statemachine::command::{DeletePool, PutPool, RangeSpec};
+use holdfast_statemachine::command::{DeletePool, PutPool, RangeSpec, Selector, Tenants};
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Action, Ledger, PoolId, Range, pool_spec};
+use holdfast_statemachine::{Action, Ledger, PoolId, PoolKind, Range, pool_spec};
 
 use super::claims::{claimed_addresses, ranges_contain};
+
+/// The ledger does not remember the UID of a deleted pool.
+const PLACEHOLDER_UID: &str = "deleted";
 
 /// The pools of a ledger, with the usable ranges that each wants.
 pub struct WaitingPools<'a> {
@@ -48,11 +51,7 @@ impl<'a> WaitingPools<'a> {
                 .map(|(_, address)| address),
         );
 
-        let claimed: BTreeSet<PoolId> = self
-            .find_pending_addresses(items)
-            .into_iter()
-            .map(|(pool, _)| pool)
-            .collect();
+        let claimed = self.find_pending_pools(items);
         let needed: Vec<Range> = claimed
             .difference(gone)
             .flat_map(|pool| self.wanted(pool))
@@ -115,6 +114,52 @@ impl<'a> WaitingPools<'a> {
         (actions, outdated)
     }
 
+    /// The commands that take claimed ranges from deleted ExternalIPPools which still have holders
+    /// elsewhere. The ledger does that by itself, but not during an adoption (R29.16, R8.8).
+    ///
+    /// Each such pool is created with only its other ranges, and deleted again (R3.16, R3.26). Call
+    /// it after the outdated grants are revoked.
+    pub fn plan_inheritance(&self, items: &[AdoptItem]) -> Vec<Action> {
+        let tables = self.ledger.tables();
+        let claimed = self.find_pending_pools(items);
+        let needed: Vec<Range> = claimed
+            .iter()
+            .flat_map(|pool| self.wanted(pool))
+            .copied()
+            .collect();
+
+        let deleted = tables.retired().iter().filter(|(pool, _)| {
+            pool.kind == PoolKind::ExternalIpPool && !tables.pools().contains_key(*pool)
+        });
+        let mut actions = Vec::new();
+        for (pool, row) in deleted {
+            let kept: Vec<Range> = row
+                .ranges
+                .iter()
+                .flat_map(|range| range.without_all(&needed))
+                .collect();
+            if kept.is_empty() || kept == row.ranges {
+                continue;
+            }
+
+            actions.push(Action::PutPool(PutPool {
+                pool: pool.clone(),
+                uid: PLACEHOLDER_UID.into(),
+                ranges: kept.into_iter().map(to_range_spec).collect(),
+                subnet: None,
+                node_selector: Selector::default(),
+                cool_down: row.cool_down,
+                strict: false,
+                tenants: Tenants::default(),
+            }));
+            actions.push(Action::DeletePool(DeletePool {
+                pool: pool.clone(),
+                uid: PLACEHOLDER_UID.into(),
+            }));
+        }
+        actions
+    }
+
     /// Why these claims cannot be adopted yet. An address that stays in another pool's ranges does
     /// not block adoption.
     pub fn find_blocker(&self, items: &[AdoptItem]) -> Option<String> {
@@ -133,6 +178,12 @@ impl<'a> WaitingPools<'a> {
             "{address} is in use but cannot be imported while the ranges of {pool} are pending: {waiting}; change or \
              delete the pool, or remove what blocks it"
         ))
+    }
+
+    /// The pools whose pending ranges contain claimed addresses.
+    fn find_pending_pools(&self, items: &[AdoptItem]) -> BTreeSet<PoolId> {
+        let pending = self.find_pending_addresses(items);
+        pending.into_iter().map(|(pool, _)| pool).collect()
     }
 
     /// The claimed addresses in pending ranges.

@@ -16,7 +16,7 @@ use super::step::Step::{
 };
 use super::template::GATE;
 use super::template::Image::{AwaitsIp, Missing};
-use super::workload::App::{Bare, Db, Ldap, Sip, Web};
+use super::workload::App::{Bare, Db, Kafka, Ldap, Sip, Web};
 use super::workload::Strategy::{OnDelete, Partition, Recreate, Surge};
 
 impl History {
@@ -483,4 +483,26 @@ async fn a_gate_does_not_open_on_the_state_of_the_previous_pod() {
         StallWatch("pods"),
     ];
     history.expect(&steps, &[FIRST, SECOND]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_ends_although_a_pool_has_a_smaller_successor() {
+    let shrink = EditPool(Lan, Small(1));
+    let before_deletion = [SaveSnapshot, shrink, RenamePool(Lan)];
+    let after_deletion = [
+        EditPool(Lan, Deleted),
+        Settle,
+        SaveSnapshot,
+        RenamePool(Lan),
+        shrink,
+    ];
+
+    // The second ordinal keeps an IP of the deleted pool, with and without a Pod that has it.
+    for steps in [&before_deletion[..], &after_deletion] {
+        for first in [Upgrade, Change(Kafka, SetStrategy(OnDelete))] {
+            let mut history = start(&[Create(Kafka), first], &[FIRST, SECOND]).await;
+            history.expect(steps, &[FIRST, ""]).await;
+            history.expect(&[Restore], &[FIRST, ""]).await;
+        }
+    }
 }
