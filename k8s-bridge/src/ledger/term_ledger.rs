@@ -72,9 +72,14 @@ impl TermLedger {
     /// A preview can take milliseconds, and thousands may run in a row. It yields after each one,
     /// or network tasks could starve for seconds.
     pub async fn preview(&self, action: &Action) -> Result<Vec<Change>, Rejection> {
-        let preview = self.ledger.preview(&self.build_command(action.clone()));
+        let preview = self.preview_now(action);
         tokio::task::yield_now().await;
         preview
+    }
+
+    /// Dry-runs an action without yielding. The caller must yield between its calls.
+    pub(crate) fn preview_now(&self, action: &Action) -> Result<Vec<Change>, Rejection> {
+        self.ledger.preview(&self.build_command(action.clone()))
     }
 
     /// Whether the action would change nothing.

@@ -11,9 +11,9 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::ConditionReason;
 use holdfast_k8s_objects::{Kind, Pod};
 use holdfast_k8s_status::Refusal;
-use holdfast_statemachine::Action;
 use holdfast_statemachine::command::{OwnerRef, ReleaseGrant};
 use holdfast_statemachine::floating::Float;
+use holdfast_statemachine::{Action, Barred, Rejection};
 use jiff::Timestamp;
 use tracing::info;
 
@@ -42,7 +42,12 @@ impl Reconciler {
         // The status of a Pod on an unready Node says nothing about the present.
         let is_waiting =
             held.is_empty() && progress.is_running && is_node_ready && deadline.is_none();
-        if is_waiting && let Some(claim) = Claim::from_request(request) {
+        // Most Pods get their IPs at the first attempt, and need no search.
+        if is_waiting
+            && self.feedback.refusal(key).is_some()
+            && let Some(claim) = Claim::from_request(request)
+            && !self.is_request_invalid(request)
+        {
             self.record_rival(key, claim);
         } else {
             self.waiting_rivals.remove(key);
@@ -87,10 +92,25 @@ impl Reconciler {
         refusal.is_some_and(|refusal| refusal.reason == ConditionReason::NOT_HOSTED)
     }
 
+    /// Whether the ledger would reject a request whatever other Pods release.
+    fn is_request_invalid(&self, request: &Float) -> bool {
+        // With its identity, the rejection would only name the Pod that has that identity.
+        let mut anonymous = request.clone();
+        anonymous.identity = None;
+
+        matches!(
+            self.ledger.preview_now(&Action::Float(anonymous)),
+            Err(Rejection::Malformed { .. }
+                | Rejection::Unknown { .. }
+                | Rejection::AddressOutside { .. }
+                | Rejection::AddressWithheld { .. }
+                | Rejection::Barred(Barred::NotFloating { .. } | Barred::NotForNamespace { .. }))
+        )
+    }
+
     /// Records what a running Pod waits for, and queues the Pods that may have to yield to it.
     fn record_rival(&self, key: &Key, claim: Claim) {
-        // Most Pods get their IPs at the first attempt, and need no search.
-        if self.feedback.refusal(key).is_none() || !self.waiting_rivals.insert(key, claim) {
+        if !self.waiting_rivals.insert(key, claim) {
             return;
         }
 

@@ -506,3 +506,23 @@ async fn a_restore_ends_although_a_pool_has_a_smaller_successor() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_pod_yields_to_one_whose_request_is_invalid() {
+    // The running Pod names a pool that is gone, or one that does not have its fixed IP.
+    for spoil in [RenamePool(Lan), Change(Ldap, AnnotatePod(0, &[Dmz]))] {
+        let steps = [
+            EditPool(Lan, OptedOut),
+            Create(Ldap),
+            Change(Ldap, FixIps(0)),
+            Change(Ldap, SetStrategy(Surge)),
+        ];
+        let mut history = start(&steps, &[""]).await;
+
+        let steps = [spoil, Change(Ldap, SetImage(Missing))];
+        history.expect(&steps, &["", ""]).await;
+        history
+            .expect(&[EditPool(Lan, Open)], &["", "10.3.0.130"])
+            .await;
+    }
+}
