@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate as translate;
+use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{self as statemachine, Change, Name, Revision};
+use holdfast_statemachine::{self as statemachine, Change, Name, PoolKind, Revision};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
@@ -209,6 +210,16 @@ impl Feed {
                 self.queues.queue_record(&Key::egress(name));
             }
         }
+        // A missing pool has no family, so a Pod that has another IP does not wait for it.
+        if has(is_external_pool_put) {
+            let mut pods = self.objects.cache.list(Kind::Pod);
+            pods.retain(|(_, live)| {
+                matches!(&live.object, Ok(Object::Pod(pod)) if translate::floating::is_requested(pod))
+            });
+            self.queues
+                .reconcile
+                .add_all(pods.into_iter().map(|(key, _)| key));
+        }
         if has(|event| matches!(event, statemachine::Event::Fenced { .. })) {
             let mut pods = self.objects.cache.list(Kind::Pod);
             pods.retain(|(_, live)| {
@@ -283,4 +294,11 @@ impl Feed {
             .or_else(recorded)
             .unwrap_or_default()
     }
+}
+
+fn is_external_pool_put(event: &statemachine::Event) -> bool {
+    matches!(
+        event,
+        statemachine::Event::Put(ObjectId::Pool(pool)) if pool.kind == PoolKind::ExternalIpPool
+    )
 }

@@ -526,3 +526,18 @@ async fn no_pod_yields_to_one_whose_request_is_invalid() {
             .await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_gets_its_second_family_when_that_pool_is_created() {
+    for pools in [&[Six][..], &[Lan, Six]] {
+        let steps = [EditPool(Six, Deleted), Create(Ldap), Change(Ldap, ListGate)];
+        let mut history = start(&steps, &[FIRST]).await;
+
+        history
+            .expect(&[Change(Ldap, AnnotatePod(0, pools))], &[FIRST])
+            .await;
+        history
+            .expect(&[EditPool(Six, Open)], &["10.3.0.10,fd03::a"])
+            .await;
+    }
+}
