@@ -441,23 +441,6 @@ impl Adoption {
         let (actions, outdated) = self
             .ledger
             .read(|it| WaitingPools::new(it, self.mode).plan_activation(&items, in_use, &gone));
-        self.propose_pool_updates(actions).await?;
-        self.revoke_grants(&outdated).await?;
-
-        let actions = self
-            .ledger
-            .read(|it| WaitingPools::new(it, self.mode).plan_inheritance(&items));
-        self.propose_pool_updates(actions).await?;
-
-        // Even if nothing was revoked, this lets the pools take effect: R16.38.
-        self.propose(Adopt::Revoke(Vec::new())).await?;
-        let items = restored.filter_unrecorded(self.collect_claims(services).await.0.concat());
-        Ok(self
-            .ledger
-            .read(|it| WaitingPools::new(it, self.mode).find_blocker(&items)))
-    }
-
-    async fn propose_pool_updates(&self, actions: Vec<Action>) -> Result<(), Deposed> {
         for action in actions {
             if let Some(why) = self.propose_with_retry(action).await? {
                 warn!(
@@ -466,7 +449,27 @@ impl Adoption {
                 );
             }
         }
-        Ok(())
+        self.revoke_grants(&outdated).await?;
+
+        let pairs = self
+            .ledger
+            .read(|it| WaitingPools::new(it, self.mode).plan_inheritance(&items));
+        for pair in pairs {
+            info!("taking claimed ranges from a deleted pool");
+            match self.ledger.propose(pair.into()).await {
+                // If it is rejected, the pool is reported as a blocker below.
+                Ok(_) => {}
+                Err(Unproposed::NotLeader) => return Err(Deposed),
+                Err(Unproposed::Again(why) | Unproposed::TooLarge(why)) => return Ok(Some(why)),
+            }
+        }
+
+        // Even if nothing was revoked, this lets the pools take effect: R16.38.
+        self.propose(Adopt::Revoke(Vec::new())).await?;
+        let items = restored.filter_unrecorded(self.collect_claims(services).await.0.concat());
+        Ok(self
+            .ledger
+            .read(|it| WaitingPools::new(it, self.mode).find_blocker(&items)))
     }
 
     /// The ledger's pools whose deletion the API server confirms.

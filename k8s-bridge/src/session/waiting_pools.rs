@@ -117,9 +117,9 @@ impl<'a> WaitingPools<'a> {
     /// The commands that take claimed ranges from deleted ExternalIPPools which still have holders
     /// elsewhere. The ledger does that by itself, but not during an adoption (R29.16, R8.8).
     ///
-    /// Each such pool is created with only its other ranges, and deleted again (R3.16, R3.26). Call
-    /// it after the outdated grants are revoked.
-    pub fn plan_inheritance(&self, items: &[AdoptItem]) -> Vec<Action> {
+    /// Each pair creates such a pool with only its other ranges, and deletes it again (R3.16, R3.26).
+    /// Call it after the outdated grants are revoked, and propose each pair as one entry.
+    pub fn plan_inheritance(&self, items: &[AdoptItem]) -> Vec<[Action; 2]> {
         let tables = self.ledger.tables();
         let claimed = self.find_pending_pools(items);
         let needed: Vec<Range> = claimed
@@ -131,7 +131,7 @@ impl<'a> WaitingPools<'a> {
         let deleted = tables.retired().iter().filter(|(pool, _)| {
             pool.kind == PoolKind::ExternalIpPool && !tables.pools().contains_key(*pool)
         });
-        let mut actions = Vec::new();
+        let mut pairs = Vec::new();
         for (pool, row) in deleted {
             let kept: Vec<Range> = row
                 .ranges
@@ -142,7 +142,7 @@ impl<'a> WaitingPools<'a> {
                 continue;
             }
 
-            actions.push(Action::PutPool(PutPool {
+            let put = PutPool {
                 pool: pool.clone(),
                 uid: PLACEHOLDER_UID.into(),
                 ranges: kept.into_iter().map(to_range_spec).collect(),
@@ -151,13 +151,14 @@ impl<'a> WaitingPools<'a> {
                 cool_down: row.cool_down,
                 strict: false,
                 tenants: Tenants::default(),
-            }));
-            actions.push(Action::DeletePool(DeletePool {
+            };
+            let delete = DeletePool {
                 pool: pool.clone(),
                 uid: PLACEHOLDER_UID.into(),
-            }));
+            };
+            pairs.push([Action::PutPool(put), Action::DeletePool(delete)]);
         }
-        actions
+        pairs
     }
 
     /// Why these claims cannot be adopted yet. An address that stays in another pool's ranges does
