@@ -77,7 +77,7 @@ impl TermLedger {
         preview
     }
 
-    /// Dry-runs an action without yielding. The caller must yield between its calls.
+    /// Dry-runs an action without yielding, for a caller that needs few previews.
     pub(crate) fn preview_now(&self, action: &Action) -> Result<Vec<Change>, Rejection> {
         self.ledger.preview(&self.build_command(action.clone()))
     }

@@ -11,9 +11,10 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::ConditionReason;
 use holdfast_k8s_objects::{Kind, Pod};
 use holdfast_k8s_status::Refusal;
+use holdfast_k8s_translate::floating::{merge_by_family, read_first_ips};
 use holdfast_statemachine::command::{OwnerRef, ReleaseGrant};
 use holdfast_statemachine::floating::Float;
-use holdfast_statemachine::{Action, Barred, Rejection};
+use holdfast_statemachine::{Action, Barred, Family, Name, PoolId, PoolKind, Rejection, pool_spec};
 use jiff::Timestamp;
 use tracing::info;
 
@@ -46,7 +47,7 @@ impl Reconciler {
         if is_waiting
             && self.feedback.refusal(key).is_some()
             && let Some(claim) = Claim::from_request(request)
-            && !self.is_request_invalid(request)
+            && !self.is_request_invalid(pod, request)
         {
             self.record_rival(key, claim);
         } else {
@@ -92,20 +93,44 @@ impl Reconciler {
         refusal.is_some_and(|refusal| refusal.reason == ConditionReason::NOT_HOSTED)
     }
 
-    /// Whether the ledger would reject a request whatever other Pods release.
-    fn is_request_invalid(&self, request: &Float) -> bool {
-        // With its identity, the rejection would only name the Pod that has that identity.
+    /// Whether the ledger would reject a Pod's request whatever other Pods release.
+    ///
+    /// A rejection has only its first reason, which may be the other Pod. So this leaves out the
+    /// identity, and then IPv4 too.
+    fn is_request_invalid(&self, pod: &Pod, request: &Float) -> bool {
         let mut anonymous = request.clone();
         anonymous.identity = None;
+        anonymous.addresses = merge_by_family(&read_first_ips(pod), &request.addresses);
 
-        matches!(
-            self.ledger.preview_now(&Action::Float(anonymous)),
-            Err(Rejection::Malformed { .. }
+        let mut ipv6 = anonymous.clone();
+        ipv6.addresses.retain(IpAddr::is_ipv6);
+        ipv6.pools.retain(|pool| self.is_ipv6_pool(pool));
+        let asks_for_ipv6 = !ipv6.addresses.is_empty() || !ipv6.pools.is_empty();
+
+        let is_invalid = |float| match self.ledger.preview_now(&Action::Float(float)) {
+            // An identity gets its previous IP back all the same: R27.1.
+            Err(Rejection::Barred(Barred::NotForNamespace { .. })) => request.identity.is_none(),
+            Err(
+                Rejection::Malformed { .. }
                 | Rejection::Unknown { .. }
                 | Rejection::AddressOutside { .. }
                 | Rejection::AddressWithheld { .. }
-                | Rejection::Barred(Barred::NotFloating { .. } | Barred::NotForNamespace { .. }))
-        )
+                | Rejection::Barred(Barred::NotFloating { .. }),
+            ) => true,
+            _ => false,
+        };
+        is_invalid(anonymous) || (asks_for_ipv6 && is_invalid(ipv6))
+    }
+
+    fn is_ipv6_pool(&self, name: &Name) -> bool {
+        let pool = PoolId {
+            kind: PoolKind::ExternalIpPool,
+            name: name.clone(),
+        };
+        let family = self
+            .ledger
+            .read(|ledger| pool_spec::family(&ledger.tables().pools().get(&pool)?.wanted));
+        family == Some(Family::V6)
     }
 
     /// Records what a running Pod waits for, and queues the Pods that may have to yield to it.

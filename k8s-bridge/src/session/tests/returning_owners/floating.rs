@@ -283,3 +283,39 @@ async fn a_pod_that_yields_its_floating_ip_keeps_its_interface_and_is_refused_on
         2
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_keeps_its_floating_ip_from_a_rival_whose_second_family_is_invalid() {
+    let mut six = build_pool();
+    six["metadata"]["name"] = "six".into();
+    six["spec"]["ipRanges"] = json!([{"start": "fd03::10", "end": "fd03::20"}]);
+
+    // The ledger reports only that the first IP is held.
+    let stuck = build_pod("stuck", json!({FIXED: "10.3.0.50"}));
+    let mut rival = build_pod("rival", json!({FIXED: "10.3.0.50,fd03::10"}));
+    rival["metadata"]["annotations"][FLOATING_POOLS] = "out,six".into();
+    six["metadata"]["annotations"][NAMESPACES] = "team=other".into();
+
+    let objects = vec![build_pool(), six, stuck.clone(), rival.clone()];
+    let mut cluster = start_cluster(build_ledger(0), objects).await;
+    let read_grant = |cluster: &Cluster| {
+        let address = "10.3.0.50".parse().unwrap();
+        cluster
+            .ledger
+            .read(|ledger| ledger.tables().grants().get(&address))
+    };
+    let before = read_grant(&cluster);
+    assert_eq!(read_ips(&cluster)["stuck"], "10.3.0.50");
+
+    for (pod, phase, state) in [
+        (&stuck, "Pending", "waiting"),
+        (&rival, "Running", "running"),
+    ] {
+        cluster.edit(pod, |pod| {
+            pod["status"]["phase"] = phase.into();
+            pod["status"]["containerStatuses"] = json!([{"state": {state: {}}}]);
+        });
+    }
+    cluster.run_for(30).await;
+    assert_eq!(read_grant(&cluster), before);
+}
