@@ -198,6 +198,10 @@ impl Ledger for LocalLedger {
         self.0.preview(command)
     }
 
+    fn preview_entry(&self, commands: &[Command]) -> Result<Vec<Change>, Rejection> {
+        self.0.preview_entry(commands)
+    }
+
     fn revision(&self) -> watch::Receiver<Revision> {
         self.0.subscribe()
     }

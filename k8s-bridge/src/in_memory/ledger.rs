@@ -184,6 +184,10 @@ impl Ledger for InMemory {
         self.0.rows.write().preview(command)
     }
 
+    fn preview_entry(&self, commands: &[Command]) -> Result<Vec<Change>, Rejection> {
+        self.0.rows.write().preview_entry(commands)
+    }
+
     fn revision(&self) -> watch::Receiver<Revision> {
         self.0.revision.subscribe()
     }

@@ -33,6 +33,7 @@ trait DynLedger: Send + Sync {
     fn propose(&self, commands: Vec<Command>) -> BoxFuture<'_, Result<Outcomes, Unproposed>>;
     fn read(&self, read: &mut dyn FnMut(&statemachine::Ledger));
     fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection>;
+    fn preview_entry(&self, commands: &[Command]) -> Result<Vec<Change>, Rejection>;
     fn revision(&self) -> watch::Receiver<Revision>;
     fn held_before(&self, address: IpAddr) -> Option<Holder>;
     fn recent_releases(&self, owner: &Holder) -> Vec<(IpAddr, PoolId, Holder)>;
@@ -65,6 +66,10 @@ impl<L: Ledger> DynLedger for Adapter<L> {
 
     fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection> {
         self.0.preview(command)
+    }
+
+    fn preview_entry(&self, commands: &[Command]) -> Result<Vec<Change>, Rejection> {
+        self.0.preview_entry(commands)
     }
 
     fn revision(&self) -> watch::Receiver<Revision> {
@@ -122,6 +127,10 @@ impl Ledger for AnyLedger {
 
     fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection> {
         self.0.preview(command)
+    }
+
+    fn preview_entry(&self, commands: &[Command]) -> Result<Vec<Change>, Rejection> {
+        self.0.preview_entry(commands)
     }
 
     fn revision(&self) -> watch::Receiver<Revision> {

@@ -40,6 +40,13 @@ pub trait Ledger: Clone + Send + Sync + 'static {
     /// reflects it.
     fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection>;
 
+    /// Dry-runs the commands of one entry, up to the first rejection. The default copies the whole
+    /// ledger for that.
+    fn preview_entry(&self, commands: &[Command]) -> Result<Vec<Change>, Rejection> {
+        self.read(statemachine::Ledger::clone)
+            .preview_entry(commands)
+    }
+
     /// Subscribes to the local revision.
     fn revision(&self) -> watch::Receiver<Revision>;
 

@@ -234,6 +234,11 @@ impl Node {
         self.replica.store.preview(command)
     }
 
+    /// The same for the commands of one entry. It ends at the first rejection.
+    pub fn preview_entry(&self, commands: &[Command]) -> Result<Vec<Change>, Rejection> {
+        self.replica.store.preview_entry(commands)
+    }
+
     /// The approximate timestamp of the next entry, in milliseconds since the Unix epoch.
     pub fn now(&self) -> holdfast_statemachine::Millis {
         self.replica.applied.borrow().now()

@@ -12,6 +12,11 @@ impl Ledger {
     /// the command's term are ignored. The command is applied and rolled back, so the ledger is
     /// unchanged.
     pub fn preview(&mut self, command: &Command) -> Result<Vec<Change>, Rejection> {
+        self.preview_entry(std::slice::from_ref(command))
+    }
+
+    /// Like [`Ledger::preview`], for the commands of one entry. It ends at the first rejection.
+    pub fn preview_entry(&mut self, commands: &[Command]) -> Result<Vec<Change>, Rejection> {
         let unfinished = self.has_unfinished_work;
         let index = self.now.index;
         let mark = self.state.savepoint();
@@ -30,8 +35,10 @@ impl Ledger {
                 .map(|(_, pool)| pool.clone())
                 .collect(),
         };
-        let term = command.only_in_term.unwrap_or_default();
-        let outcome = self.apply_command(term, command);
+        let outcome = commands.iter().try_for_each(|command| {
+            let term = command.only_in_term.unwrap_or_default();
+            self.apply_command(term, command).map(drop)
+        });
         self.place_at_entry_end();
         let changes = std::mem::take(&mut self.changes);
         self.state.roll_back(mark);
@@ -39,6 +46,6 @@ impl Ledger {
         self.address_notes.clear();
         self.deferred_work = DeferredWork::default();
         self.has_unfinished_work = unfinished;
-        outcome.map(|_| changes)
+        outcome.map(|()| changes)
     }
 }

@@ -140,11 +140,16 @@ impl Store {
     /// was applied to the ledger and before its rows are read again to be written. That is safe,
     /// because a preview leaves every row as it was.
     pub fn preview(&self, command: &Command) -> Result<Vec<Change>, Rejection> {
+        self.preview_entry(std::slice::from_ref(command))
+    }
+
+    /// Like [`Store::preview`], for the commands of one entry: see [`Ledger::preview_entry`].
+    pub fn preview_entry(&self, commands: &[Command]) -> Result<Vec<Change>, Rejection> {
         self.with_ledger_mut(|ledger| {
             // After a panic the ledger would be half-changed. The flag stays set then, and no entry
             // is applied any more.
             self.previewing.store(true, Ordering::Release);
-            let changes = ledger.preview(command);
+            let changes = ledger.preview_entry(commands);
             self.previewing.store(false, Ordering::Release);
             changes
         })

@@ -286,6 +286,35 @@ fn tells_what_happens(
     Ok(())
 }
 
+/// A preview of several commands has their changes, or the first of their rejections.
+fn tells_what_an_entry_does(ledger: &mut Ledger, next: &Entry) -> Result<(), TestCaseError> {
+    let mut entry = Entry {
+        proposed_at: ledger.tables().clock().time,
+        ..next.clone()
+    };
+    for command in &mut entry.commands {
+        command.only_in_term = None;
+    }
+
+    let before = ledger.rows();
+    let preview = ledger.preview_entry(&entry.commands);
+    prop_assert_eq!(&ledger.rows(), &before, "after a preview of {:#?}", entry);
+    if !is_at_rest(ledger) {
+        return Ok(());
+    }
+
+    let (outcomes, changes) = Machine::apply(&mut ledger.clone(), &entry);
+    let rejection = outcomes.iter().find_map(|outcome| plain(outcome).err());
+    match preview {
+        Ok(preview) => {
+            prop_assert_eq!(rejection, None, "{:#?}", entry);
+            prop_assert_eq!(told(&preview), told(&changes), "{:#?}", entry);
+        }
+        Err(preview) => prop_assert_eq!(plain(&Err(preview)).err(), rejection, "{:#?}", entry),
+    }
+    Ok(())
+}
+
 /// Previews between entries, of a ledger that goes on and of one made from its rows. `from`: the
 /// first of every fourth entry behind which commands are asked of.
 fn previews_tell_what_happens(
@@ -324,6 +353,11 @@ fn previews_tell_what_happens(
         if i % 4 != from {
             continue;
         }
+        if let Some(next) = entries.get(i + 1) {
+            let next = resolved(next, &ledger.rows());
+            tells_what_an_entry_does(&mut ledger, &next)?;
+        }
+
         let next = entries
             .get(i + 1)
             .into_iter()
