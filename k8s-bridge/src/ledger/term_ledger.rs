@@ -72,14 +72,18 @@ impl TermLedger {
     /// A preview can take milliseconds, and thousands may run in a row. It yields after each one,
     /// or network tasks could starve for seconds.
     pub async fn preview(&self, action: &Action) -> Result<Vec<Change>, Rejection> {
-        let preview = self.preview_now(action);
+        let preview = self.ledger.preview(&self.build_command(action.clone()));
         tokio::task::yield_now().await;
         preview
     }
 
-    /// Dry-runs an action without yielding, for a caller that needs few previews.
-    pub(crate) fn preview_now(&self, action: &Action) -> Result<Vec<Change>, Rejection> {
-        self.ledger.preview(&self.build_command(action.clone()))
+    /// Dry-runs actions as one entry. It does not yield, so the caller must need few previews.
+    pub(crate) fn preview_entry(&self, actions: &[Action]) -> Result<Vec<Change>, Rejection> {
+        let commands: Vec<Command> = actions
+            .iter()
+            .map(|action| self.build_command(action.clone()))
+            .collect();
+        self.ledger.preview_entry(&commands)
     }
 
     /// Whether the action would change nothing.

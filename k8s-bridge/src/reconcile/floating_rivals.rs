@@ -3,6 +3,7 @@
 //! A wrong decision never gives an IP two hosts: the gateway assigns it to the next Node only after
 //! the previous one has released it, or its lease has expired.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use holdfast_k8s_status::Refusal;
 use holdfast_k8s_translate::floating::{merge_by_family, read_first_ips};
 use holdfast_statemachine::command::{OwnerRef, ReleaseGrant};
 use holdfast_statemachine::floating::Float;
-use holdfast_statemachine::{Action, Barred, Family, Name, PoolId, PoolKind, Rejection, pool_spec};
+use holdfast_statemachine::row::{Holder, PodRef};
+use holdfast_statemachine::{Action, Rejection, Revision};
 use jiff::Timestamp;
 use tracing::info;
 
@@ -47,7 +49,7 @@ impl Reconciler {
         if is_waiting
             && self.feedback.refusal(key).is_some()
             && let Some(claim) = Claim::from_request(request)
-            && !self.is_request_invalid(pod, request)
+            && self.waits_only_for_competitors(pod, request)
         {
             self.record_rival(key, claim);
         } else {
@@ -59,7 +61,7 @@ impl Reconciler {
             let is_overdue = !is_node_ready && deadline <= Timestamp::now();
             if is_overdue || held.is_empty() {
                 let why = "its deletion is overdue on an unready Node";
-                return Some(self.build_releases(key, live, held, why));
+                return Some(self.build_releases(key, held, why));
             }
             self.queues
                 .reconcile
@@ -75,7 +77,7 @@ impl Reconciler {
 
         let message =
             format!("it has not started, and yields its floating IP to {rival}, which runs");
-        let releases = self.build_releases(key, live, held, &message);
+        let releases = self.build_releases(key, held, &message);
         if releases.is_empty() {
             let refusal = Refusal {
                 reason: ConditionReason::NOT_HOSTED,
@@ -93,44 +95,44 @@ impl Reconciler {
         refusal.is_some_and(|refusal| refusal.reason == ConditionReason::NOT_HOSTED)
     }
 
-    /// Whether the ledger would reject a Pod's request whatever other Pods release.
-    ///
-    /// A rejection has only its first reason, which may be the other Pod. So this leaves out the
-    /// identity, and then IPv4 too.
-    fn is_request_invalid(&self, pod: &Pod, request: &Float) -> bool {
-        let mut anonymous = request.clone();
-        anonymous.identity = None;
-        anonymous.addresses = merge_by_family(&read_first_ips(pod), &request.addresses);
+    /// Whether a Pod would get its IPs if its competitors released theirs, at once or when those
+    /// are no longer set aside.
+    fn waits_only_for_competitors(&self, pod: &Pod, request: &Float) -> bool {
+        let mut request = request.clone();
+        request.addresses = merge_by_family(&read_first_ips(pod), &request.addresses);
+        let contested = self.list_contested_ips(&request);
 
-        let mut ipv6 = anonymous.clone();
-        ipv6.addresses.retain(IpAddr::is_ipv6);
-        ipv6.pools.retain(|pool| self.is_ipv6_pool(pool));
-        let asks_for_ipv6 = !ipv6.addresses.is_empty() || !ipv6.pools.is_empty();
-
-        let is_invalid = |float| match self.ledger.preview_now(&Action::Float(float)) {
-            // An identity gets its previous IP back all the same: R27.1.
-            Err(Rejection::Barred(Barred::NotForNamespace { .. })) => request.identity.is_none(),
-            Err(
-                Rejection::Malformed { .. }
-                | Rejection::Unknown { .. }
-                | Rejection::AddressOutside { .. }
-                | Rejection::AddressWithheld { .. }
-                | Rejection::Barred(Barred::NotFloating { .. }),
-            ) => true,
-            _ => false,
+        let releases: Vec<Action> = contested
+            .iter()
+            .filter_map(|address| self.build_release(*address))
+            .collect();
+        let is_granted_after = |more: &[Action]| {
+            let entry = [&releases, more, &[Action::Float(request.clone())]].concat();
+            self.ledger.preview_entry(&entry).is_ok()
         };
-        is_invalid(anonymous) || (asks_for_ipv6 && is_invalid(ipv6))
+        is_granted_after(&[]) || is_granted_after(&[Action::ReleaseSetAside(contested)])
     }
 
-    fn is_ipv6_pool(&self, name: &Name) -> bool {
-        let pool = PoolId {
-            kind: PoolKind::ExternalIpPool,
-            name: name.clone(),
+    /// The requested IPs, and all floating IPs of the Pods that hold one of them, or the identity.
+    fn list_contested_ips(&self, request: &Float) -> Vec<IpAddr> {
+        let with_identity = match self.ledger.preview_entry(&[Action::Float(request.clone())]) {
+            Err(Rejection::OtherPod { pod }) => Some(pod),
+            _ => None,
         };
-        let family = self
-            .ledger
-            .read(|ledger| pool_spec::family(&ledger.tables().pools().get(&pool)?.wanted));
-        family == Some(Family::V6)
+        let holders: Vec<PodRef> = request
+            .addresses
+            .iter()
+            .filter_map(|address| Some(self.find_floating_grant(*address)?.0))
+            .chain(with_identity)
+            .collect();
+
+        let mut contested = BTreeSet::from_iter(request.addresses.iter().copied());
+        self.ledger.read(|ledger| {
+            for pod in &holders {
+                contested.extend(ledger.list_floating_ips_of(&pod.namespace, &pod.name, &pod.uid));
+            }
+        });
+        contested.into_iter().collect()
     }
 
     /// Records what a running Pod waits for, and queues the Pods that may have to yield to it.
@@ -148,19 +150,34 @@ impl Reconciler {
         self.queues.reconcile.add_all(unstarted);
     }
 
-    /// Each command names one grant by its revision, so the IPs of the Pod's interfaces stay.
-    fn build_releases(&self, key: &Key, live: &Live, held: &[IpAddr], why: &str) -> Vec<Action> {
+    fn build_releases(&self, key: &Key, held: &[IpAddr], why: &str) -> Vec<Action> {
         let build_release = |address: &IpAddr| {
-            let grant = self
-                .ledger
-                .read(|ledger| ledger.tables().grants().get(address))?;
+            let release = self.build_release(*address)?;
             info!(object = %key, %address, why, "releasing a Pod's floating IP");
-            Some(Action::ReleaseGrant(ReleaseGrant {
-                owner: OwnerRef::Pod(key.namespace.clone(), key.name.clone()),
-                uid: live.uid.clone(),
-                revision: Some(grant.stamp.revision),
-            }))
+            Some(release)
         };
         held.iter().filter_map(build_release).collect()
+    }
+
+    /// The command names one grant by its revision, so the IPs of the Pod's interfaces stay.
+    fn build_release(&self, address: IpAddr) -> Option<Action> {
+        let (pod, revision) = self.find_floating_grant(address)?;
+        Some(Action::ReleaseGrant(ReleaseGrant {
+            owner: OwnerRef::Pod(pod.namespace, pod.name),
+            uid: pod.uid,
+            revision: Some(revision),
+        }))
+    }
+
+    /// The Pod outside a StatefulSet that has this floating IP, and the revision of its grant.
+    fn find_floating_grant(&self, address: IpAddr) -> Option<(PodRef, Revision)> {
+        let grant = self
+            .ledger
+            .read(|ledger| ledger.tables().grants().get(&address))
+            .filter(|grant| grant.holder.is_floating())?;
+        match grant.holder {
+            Holder::Pod { pod, .. } => Some((pod, grant.stamp.revision)),
+            _ => None,
+        }
     }
 }

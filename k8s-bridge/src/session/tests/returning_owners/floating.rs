@@ -263,16 +263,7 @@ async fn a_pod_that_yields_its_floating_ip_keeps_its_interface_and_is_refused_on
     let before = count_acceptances(&cluster);
 
     // The IP is then set aside for the first Pod's name, so the second goes on waiting.
-    for (pod, phase, state) in [
-        (&pods[0], "Pending", "waiting"),
-        (&pods[1], "Running", "running"),
-    ] {
-        cluster.edit(pod, |pod| {
-            pod["status"]["phase"] = phase.into();
-            pod["status"]["containerStatuses"] = json!([{"state": {state: {}}}]);
-        });
-    }
-    cluster.run_for(30).await;
+    report_progress(&mut cluster).await;
 
     expect_warning(&cluster, "stuck", "yields its floating IP");
     assert_eq!(count_acceptances(&cluster), before);
@@ -284,38 +275,107 @@ async fn a_pod_that_yields_its_floating_ip_keeps_its_interface_and_is_refused_on
     );
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_pod_keeps_its_floating_ip_from_a_rival_whose_second_family_is_invalid() {
-    let mut six = build_pool();
-    six["metadata"]["name"] = "six".into();
-    six["spec"]["ipRanges"] = json!([{"start": "fd03::10", "end": "fd03::20"}]);
+/// A pool with one IPv6 address.
+fn build_ipv6_pool() -> Value {
+    let mut pool = build_pool();
+    pool["metadata"]["name"] = "six".into();
+    pool["spec"]["ipRanges"] = json!([{"start": "fd03::10", "end": "fd03::10"}]);
+    pool
+}
 
-    // The ledger reports only that the first IP is held.
-    let stuck = build_pod("stuck", json!({FIXED: "10.3.0.50"}));
-    let mut rival = build_pod("rival", json!({FIXED: "10.3.0.50,fd03::10"}));
-    rival["metadata"]["annotations"][FLOATING_POOLS] = "out,six".into();
-    six["metadata"]["annotations"][NAMESPACES] = "team=other".into();
+/// A Pod whose own IP is from another IPAM, because two Pods of one identity could not both run.
+fn build_pod_in(name: &str, pools: &str, mut annotations: Value) -> Value {
+    annotations[FLOATING_POOLS] = pools.into();
+    manifests::pod(&json!({"name": name, "namespace": "db", "annotations": annotations}))
+}
 
-    let objects = vec![build_pool(), six, stuck.clone(), rival.clone()];
-    let mut cluster = start_cluster(build_ledger(0), objects).await;
-    let read_grant = |cluster: &Cluster| {
-        let address = "10.3.0.50".parse().unwrap();
-        cluster
-            .ledger
-            .read(|ledger| ledger.tables().grants().get(&address))
-    };
-    let before = read_grant(&cluster);
-    assert_eq!(read_ips(&cluster)["stuck"], "10.3.0.50");
-
-    for (pod, phase, state) in [
-        (&stuck, "Pending", "waiting"),
-        (&rival, "Running", "running"),
-    ] {
-        cluster.edit(pod, |pod| {
+/// Reports that the Pods named `stuck…` have not started, and that the others run.
+async fn report_progress(cluster: &mut Cluster) {
+    for pod in cluster.list("Pod") {
+        let (phase, state) = if text(&pod, "/metadata/name").starts_with("stuck") {
+            ("Pending", "waiting")
+        } else {
+            ("Running", "running")
+        };
+        cluster.edit(&pod, |pod| {
             pod["status"]["phase"] = phase.into();
             pod["status"]["containerStatuses"] = json!([{"state": {state: {}}}]);
         });
     }
-    cluster.run_for(30).await;
-    assert_eq!(read_grant(&cluster), before);
+    cluster.run_for(70).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_keeps_its_floating_ip_from_a_rival_that_cannot_have_its_second_family() {
+    let mut closed = build_ipv6_pool();
+    closed["metadata"]["annotations"][NAMESPACES] = "team=other".into();
+    let full = vec![build_ipv6_pool(), build_pod_in("other", "six", json!({}))];
+    let fixed = json!({FIXED: "10.3.0.50"});
+    let shared = json!({IDENTITY: "primary", WHEN_DELETED: "1h"});
+
+    // The ledger reports only that the first IP is held.
+    for obstacle in [vec![closed], full] {
+        for claim in [&fixed, &shared] {
+            let stuck = build_pod_in("stuck", "out", claim.clone());
+            let rival = build_pod_in("rival", "out,six", claim.clone());
+            let objects = [&[build_pool()], &obstacle[..], &[stuck, rival]].concat();
+            let mut cluster = start_cluster(build_ledger(0), objects).await;
+
+            let address = read_ips(&cluster)["stuck"].parse().unwrap();
+            let read_grant = |cluster: &Cluster| {
+                cluster
+                    .ledger
+                    .read(|ledger| ledger.tables().grants().get(&address))
+            };
+            let before = read_grant(&cluster);
+            report_progress(&mut cluster).await;
+            assert_eq!(read_grant(&cluster), before, "{claim} with {obstacle:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pods_yield_if_that_gives_a_rival_both_families() {
+    let [four, six, both] =
+        ["10.3.0.50", "fd03::10", "10.3.0.50,fd03::10"].map(|ips| json!({FIXED: ips}));
+    let shared = json!({IDENTITY: "primary", WHEN_DELETED: "1h"});
+    let pair = |claim: &Value| {
+        Vec::from(["stuck", "rival"].map(|name| build_pod_in(name, "out,six", claim.clone())))
+    };
+    let trio = vec![
+        build_pod_in("stuck-4", "out", four.clone()),
+        build_pod_in("stuck-6", "six", six),
+        build_pod_in("rival", "out,six", both),
+    ];
+
+    for pods in [pair(&four), pair(&shared), trio] {
+        let objects = [&[build_pool(), build_ipv6_pool()], &pods[..]].concat();
+        let mut cluster = start_cluster(build_ledger(0), objects).await;
+        assert!(!read_ips(&cluster).contains_key("rival"));
+
+        report_progress(&mut cluster).await;
+        let holders = cluster.ledger.read(|ledger| {
+            let all = ledger.list_floating_ips().into_iter();
+            all.map(|ip| ip.pod.name.to_string()).collect::<Vec<_>>()
+        });
+        assert_eq!(holders, ["rival"; 2], "{pods:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_yields_once_its_rivals_second_pool_has_room() {
+    let objects = vec![
+        build_pool(),
+        build_ipv6_pool(),
+        build_pod_in("other", "six", json!({})),
+        build_pod("stuck", json!({FIXED: "10.3.0.50"})),
+        build_pod_in("rival", "out,six", json!({FIXED: "10.3.0.50"})),
+    ];
+    let mut cluster = start_cluster(build_ledger(0), objects).await;
+    report_progress(&mut cluster).await;
+    assert!(read_ips(&cluster).contains_key("stuck"));
+
+    delete_all(&mut cluster, "other").await;
+    cluster.run_for(70).await;
+    assert!(read_ips(&cluster).into_keys().eq(["rival"]));
 }
