@@ -197,15 +197,25 @@ pub fn streams_follow_a_pod_that_moves_or_is_recreated(lab: &mut Lab) {
         (Node(2), V4),
         (Node(2), V6),
     ]
-    .map(|(client, family)| (bind(client, family, 5_060), family));
+    .map(|(client, family)| (client, bind(client, family, 5_060), family));
 
-    for home in [HOMES[0], HOMES[1], Pod(2, 'a'), Pod(2, 'a')] {
+    // Moves without a pause are a rollout, which other Nodes follow in batches.
+    let homes = [HOMES[0], HOMES[1], Pod(2, 'a'), Pod(2, 'a')];
+    let moves = [false, true].map(|is_rollout| homes.map(|home| (home, is_rollout)));
+    for (round, (home, is_rollout)) in moves.concat().into_iter().enumerate() {
+        if !is_rollout {
+            lab.observer.watch_for(Duration::from_secs(3));
+        }
+        if round > 0 {
+            lab.objects.delete(Kind::Pod, "db-0");
+        }
         start_ordinal(lab, home);
+
         let began = Instant::now();
-        for (client, family) in &streams {
+        for (host, client, family) in &streams {
             let server = bind(home, *family, 5_060);
             let exchange = || {
-                for (sender, family) in &streams {
+                for (_, sender, family) in &streams {
                     drop(sender.send_to(b"x", (FLOATING[*family], 5_060)));
                 }
                 let mut received = std::iter::from_fn(|| server.recv_from(&mut [0]).ok());
@@ -216,15 +226,15 @@ pub fn streams_follow_a_pod_that_moves_or_is_recreated(lab: &mut Lab) {
                 exchange,
                 |has_arrived| *has_arrived,
             );
+
+            let promise = if is_rollout && *host != Outside { 9 } else { 2 };
+            assert!(
+                began.elapsed() < Duration::from_secs(promise + 2),
+                "{host} waited longer than the promise of {promise} s"
+            );
         }
         expect_inbound(Outside, home, Outside.addresses());
-
         print!("{:.0?} ", began.elapsed());
-        assert!(
-            began.elapsed() < Duration::from_secs(4),
-            "the promise is 2 s"
-        );
-        lab.objects.delete(Kind::Pod, "db-0");
     }
 }
 
