@@ -16,7 +16,8 @@ use holdfast_k8s_translate::floating::{merge_by_family, read_first_ips};
 use holdfast_statemachine::command::{OwnerRef, ReleaseGrant};
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::row::{Holder, PodRef};
-use holdfast_statemachine::{Action, Rejection, Revision};
+use holdfast_statemachine::set_aside::ADDRESSES_MAX;
+use holdfast_statemachine::{Action, Ledger, PoolId, PoolKind, Rejection, Revision};
 use jiff::Timestamp;
 use tracing::info;
 
@@ -110,7 +111,18 @@ impl Reconciler {
             let entry = [&releases, more, &[Action::Float(request.clone())]].concat();
             self.ledger.preview_entry(&entry).is_ok()
         };
-        is_granted_after(&[]) || is_granted_after(&[Action::ReleaseSetAside(contested)])
+        if is_granted_after(&[]) {
+            return true;
+        }
+
+        // A yield must not change the answer, or the Pod that has yielded would take its IPs back.
+        let mut set_aside = self.ledger.read(|ledger| list_set_aside(ledger, &request));
+        set_aside.extend(contested);
+        let endings: Vec<Action> = set_aside
+            .chunks(ADDRESSES_MAX)
+            .map(|addresses| Action::ReleaseSetAside(addresses.to_vec()))
+            .collect();
+        is_granted_after(&endings)
     }
 
     /// The requested IPs, and all floating IPs of the Pods that hold one of them, or the identity.
@@ -180,4 +192,23 @@ impl Reconciler {
             _ => None,
         }
     }
+}
+
+/// The IPs of a request's pools that are set aside for Pods of its Namespace.
+fn list_set_aside(ledger: &Ledger, request: &Float) -> Vec<IpAddr> {
+    let tables = ledger.tables();
+    let pools = request.pools.iter().filter_map(|name| {
+        tables.pools().get(&PoolId {
+            kind: PoolKind::ExternalIpPool,
+            name: name.clone(),
+        })
+    });
+
+    let namespace = &request.pod.namespace;
+    pools
+        .flat_map(|pool| &pool.ranges)
+        .flat_map(|range| tables.cooling().range(range.first()..=range.last()))
+        .filter(|(_, row)| matches!(&row.former, Holder::Pod { pod, .. } if pod.namespace == *namespace))
+        .map(|(address, _)| address)
+        .collect()
 }

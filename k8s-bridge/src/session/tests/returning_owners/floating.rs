@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use holdfast_k8s_translate::annotations::{
-    FIXED, FLOATING, FLOATING_IPS, FLOATING_POOLS, IDENTITY, NAMESPACES, POOLS, QUOTA, WHEN_DELETED,
+    COOL_DOWN, FIXED, FLOATING, FLOATING_IPS, FLOATING_POOLS, IDENTITY, NAMESPACES, POOLS, QUOTA,
+    STRICT, WHEN_DELETED,
 };
 use holdfast_statemachine::Action;
 use holdfast_statemachine::command::RaiseRules;
@@ -378,4 +379,51 @@ async fn a_pod_yields_once_its_rivals_second_pool_has_room() {
     delete_all(&mut cluster, "other").await;
     cluster.run_for(70).await;
     assert!(read_ips(&cluster).into_keys().eq(["rival"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_yields_only_once_while_its_ips_are_set_aside() {
+    let [pool, six] = [build_pool(), build_ipv6_pool()];
+    let mut strict = six.clone();
+    strict["metadata"]["annotations"][COOL_DOWN] = "5m".into();
+    strict["metadata"]["annotations"][STRICT] = "true".into();
+    let mut limited = pool.clone();
+    limited["metadata"]["annotations"][QUOTA] = "1".into();
+
+    let fixed = json!({FIXED: "10.3.0.50"});
+    let retained = json!({FIXED: "10.3.0.50", WHEN_DELETED: "5m"});
+    let shared = |ip| json!({FIXED: ip, IDENTITY: "primary", WHEN_DELETED: "5m"});
+    let cases = [
+        ([&pool, &six], "out,six", [retained.clone(), retained]),
+        ([&pool, &strict], "out,six", [fixed.clone(), fixed]),
+        (
+            [&limited, &six],
+            "out",
+            ["10.3.0.50", "10.3.0.51"].map(shared),
+        ),
+    ];
+
+    for (pools, named, [of_stuck, of_rival]) in cases {
+        let mut objects = Vec::from(pools.map(Value::clone));
+        objects.push(build_pod_in("stuck", named, of_stuck));
+        objects.push(build_pod_in("rival", named, of_rival));
+        let mut cluster = start_cluster(build_ledger(0), objects.clone()).await;
+        report_progress(&mut cluster).await;
+
+        let read_revision = |cluster: &Cluster| *cluster.ledger.revision().borrow();
+        let before = read_revision(&cluster);
+        cluster.run_for(70).await;
+        assert_eq!(read_revision(&cluster), before, "{objects:?}");
+
+        // The stand-in's ledger has no clock that would end the cool-downs.
+        let set_aside = cluster
+            .ledger
+            .read(|ledger| ledger.tables().cooling().keys().collect());
+        cluster
+            .ledger
+            .apply(vec![Action::ReleaseSetAside(set_aside)]);
+        cluster.run_for(40).await;
+        let warnings = cluster.list_warnings("rival");
+        assert!(read_ips(&cluster).into_keys().eq(["rival"]), "{warnings:?}");
+    }
 }
