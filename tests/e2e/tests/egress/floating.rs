@@ -211,8 +211,15 @@ pub fn streams_follow_a_pod_that_moves_or_is_recreated(lab: &mut Lab) {
         }
         start_ordinal(lab, home);
 
+        let find_promise = |client| match (client, home) {
+            (Node(node) | Pod(node, _), Pod(own, _)) if is_rollout && node != own => 9,
+            _ => 2,
+        };
+        let mut by_promise: Vec<_> = streams.iter().collect();
+        by_promise.sort_by_key(|(host, ..)| find_promise(*host));
+
         let began = Instant::now();
-        for (host, client, family) in &streams {
+        for (host, client, family) in by_promise {
             let server = bind(home, *family, 5_060);
             let exchange = || {
                 for (_, sender, family) in &streams {
@@ -227,7 +234,7 @@ pub fn streams_follow_a_pod_that_moves_or_is_recreated(lab: &mut Lab) {
                 |has_arrived| *has_arrived,
             );
 
-            let promise = if is_rollout && *host != Outside { 9 } else { 2 };
+            let promise = find_promise(*host);
             assert!(
                 began.elapsed() < Duration::from_secs(promise + 2),
                 "{host} waited longer than the promise of {promise} s"
