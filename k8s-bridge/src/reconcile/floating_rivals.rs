@@ -62,7 +62,7 @@ impl Reconciler {
             let is_overdue = !is_node_ready && deadline <= Timestamp::now();
             if is_overdue || held.is_empty() {
                 let why = "its deletion is overdue on an unready Node";
-                return Some(self.build_releases(key, held, why));
+                return Some(self.build_releases(key, live, held, why));
             }
             self.queues
                 .reconcile
@@ -78,7 +78,7 @@ impl Reconciler {
 
         let message =
             format!("it has not started, and yields its floating IP to {rival}, which runs");
-        let releases = self.build_releases(key, held, &message);
+        let releases = self.build_releases(key, live, held, &message);
         if releases.is_empty() {
             let refusal = Refusal {
                 reason: ConditionReason::NOT_HOSTED,
@@ -105,7 +105,8 @@ impl Reconciler {
 
         let releases: Vec<Action> = contested
             .iter()
-            .filter_map(|address| self.build_release(*address))
+            .filter_map(|address| self.find_floating_grant(*address))
+            .map(|(holder, revision)| build_release(holder, revision))
             .collect();
         let is_granted_after = |more: &[Action]| {
             let entry = [&releases, more, &[Action::Float(request.clone())]].concat();
@@ -138,7 +139,7 @@ impl Reconciler {
             .chain(with_identity)
             .collect();
 
-        let mut contested = BTreeSet::from_iter(request.addresses.iter().copied());
+        let mut contested: BTreeSet<IpAddr> = request.addresses.iter().copied().collect();
         self.ledger.read(|ledger| {
             for pod in &holders {
                 contested.extend(ledger.list_floating_ips_of(&pod.namespace, &pod.name, &pod.uid));
@@ -162,23 +163,15 @@ impl Reconciler {
         self.queues.reconcile.add_all(unstarted);
     }
 
-    fn build_releases(&self, key: &Key, held: &[IpAddr], why: &str) -> Vec<Action> {
-        let build_release = |address: &IpAddr| {
-            let release = self.build_release(*address)?;
+    fn build_releases(&self, key: &Key, live: &Live, held: &[IpAddr], why: &str) -> Vec<Action> {
+        let release = |address: &IpAddr| {
+            let (holder, revision) = self
+                .find_floating_grant(*address)
+                .filter(|(holder, _)| holder.uid == live.uid)?;
             info!(object = %key, %address, why, "releasing a Pod's floating IP");
-            Some(release)
+            Some(build_release(holder, revision))
         };
-        held.iter().filter_map(build_release).collect()
-    }
-
-    /// The command names one grant by its revision, so the IPs of the Pod's interfaces stay.
-    fn build_release(&self, address: IpAddr) -> Option<Action> {
-        let (pod, revision) = self.find_floating_grant(address)?;
-        Some(Action::ReleaseGrant(ReleaseGrant {
-            owner: OwnerRef::Pod(pod.namespace, pod.name),
-            uid: pod.uid,
-            revision: Some(revision),
-        }))
+        held.iter().filter_map(release).collect()
     }
 
     /// The Pod outside a StatefulSet that has this floating IP, and the revision of its grant.
@@ -194,6 +187,15 @@ impl Reconciler {
     }
 }
 
+/// The command names one grant by its revision, so the IPs of the Pod's interfaces stay.
+fn build_release(holder: PodRef, revision: Revision) -> Action {
+    Action::ReleaseGrant(ReleaseGrant {
+        owner: OwnerRef::Pod(holder.namespace, holder.name),
+        uid: holder.uid,
+        revision: Some(revision),
+    })
+}
+
 /// The IPs of a request's pools that are set aside for Pods of its Namespace.
 fn list_set_aside(ledger: &Ledger, request: &Float) -> Vec<IpAddr> {
     let tables = ledger.tables();
@@ -204,11 +206,14 @@ fn list_set_aside(ledger: &Ledger, request: &Float) -> Vec<IpAddr> {
         })
     });
 
-    let namespace = &request.pod.namespace;
+    let is_of_namespace = |holder: &Holder| match holder {
+        Holder::Pod { pod, .. } => pod.namespace == request.pod.namespace,
+        _ => false,
+    };
     pools
         .flat_map(|pool| &pool.ranges)
         .flat_map(|range| tables.cooling().range(range.first()..=range.last()))
-        .filter(|(_, row)| matches!(&row.former, Holder::Pod { pod, .. } if pod.namespace == *namespace))
+        .filter(|(_, row)| is_of_namespace(&row.former))
         .map(|(address, _)| address)
         .collect()
 }
