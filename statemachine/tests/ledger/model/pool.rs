@@ -266,6 +266,7 @@ impl Model {
             new.extend(gone);
         }
         self.set_retired(id, &old, new, left.then_some(cool_down));
+        self.drop_stray_cooling(&former);
         if left {
             self.begin_pool_work(id);
         }
@@ -335,7 +336,6 @@ impl Model {
         let held = self.retired_grants(id);
         let new = if held == 0 { Vec::new() } else { new };
         if new == old {
-            self.drop_stray_cooling();
             return;
         }
         let recorded = self.retired.remove(id).map(|row| row.cool_down);
@@ -350,7 +350,7 @@ impl Model {
                 },
             );
         }
-        self.drop_stray_cooling();
+        self.drop_stray_cooling(old);
         self.emit(Event::Retired {
             pool: id.clone(),
             held: held as u64,
@@ -407,6 +407,7 @@ impl Model {
             new.extend(&row.ranges);
         }
         self.set_retired(id, &old, new, left.then_some(row.wanted.cool_down));
+        self.drop_stray_cooling(&row.ranges);
         self.begin_pool_work(id);
         Ok(Outcome::default())
     }

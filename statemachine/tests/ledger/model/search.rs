@@ -177,8 +177,9 @@ impl Model {
         if retired && self.retired.contains_key(&pool) {
             let held = self.retired_grants(&pool);
             if held == 0 {
+                let ranges = self.retired_ranges(&pool);
                 self.retired.remove(&pool);
-                self.drop_stray_cooling();
+                self.drop_stray_cooling(&ranges);
             }
             self.emit(Event::Retired {
                 pool,
@@ -187,8 +188,9 @@ impl Model {
         }
     }
 
-    /// Ends the cool-downs of addresses that no pool has. Kept addresses stay kept: R4.8, R19.11.
-    pub(super) fn drop_stray_cooling(&mut self) {
+    /// Ends the cool-downs in a pool's former ranges that no pool has now. Kept addresses stay
+    /// kept: R4.8, R19.11.
+    pub(super) fn drop_stray_cooling(&mut self, former: &[Range]) {
         if self.returns_addresses() {
             return;
         }
@@ -199,7 +201,8 @@ impl Model {
             .copied()
             .collect();
         self.cooling.retain(|address, row| {
-            row.until.is_none() || ranges.iter().any(|range| range.contains(*address))
+            let lies_in = |ranges: &[Range]| ranges.iter().any(|range| range.contains(*address));
+            row.until.is_none() || lies_in(&ranges) || !lies_in(former)
         });
         self.reasons
             .retain(|address, _| self.cooling.contains_key(address));

@@ -1,6 +1,7 @@
 //! Addresses that are set aside for owners that return, and addresses that other objects name.
 
 use holdfast_statemachine::address_user::{AddressUser, UserKind, Withhold};
+use holdfast_statemachine::adopt::{Adopt, Mode};
 use holdfast_statemachine::attachment::Attach;
 use holdfast_statemachine::command::{OwnerRef, PutPool, ReleaseGrant, ReserveSpec, Tenants};
 use holdfast_statemachine::row::Holder;
@@ -19,6 +20,7 @@ on_both!(
     a_strict_address_waits_until_it_is_released,
     a_pod_that_returns_before_its_set_gets_its_ordinals_address,
     an_egress_ip_outlives_its_pool,
+    a_cool_down_without_a_pool_outlasts_changes_of_other_pools,
     a_successor_waits_and_inherits_the_address,
     an_address_stays_closed_while_it_is_attached,
     a_named_address_goes_only_to_its_own_owner,
@@ -177,6 +179,26 @@ fn an_egress_ip_outlives_its_pool<M: Machine>() {
     fixture.pool(put);
 
     assert_eq!(fixture.egress_addresses("second"), ["1.1.1.2"]);
+}
+
+/// R4.8, R27.14
+fn a_cool_down_without_a_pool_outlasts_changes_of_other_pools<M: Machine>() {
+    let mut fixture = fixture::<M>();
+    let put = pool(external("x"), "", &["1.1.1.1-1.1.1.9"]);
+    let cooling = Key::Cooling(ip("1.1.1.1"));
+    fixture.pool(put.clone());
+    fixture.egress(put_egress("first", 1, vec![chosen_from("x")]));
+    fixture.delete_pool(external("x"));
+
+    // R4.8 applies in this mode, but only to an address that leaves a pool.
+    fixture.act(Action::Adopt(Adopt::Begin { mode: Mode::Antrea }));
+    fixture.pool(pool_p());
+    fixture.delete_pool(ip_pool("p"));
+    assert!(fixture.row(&cooling).is_some());
+
+    fixture.pool(put);
+    fixture.delete_pool(external("x"));
+    assert!(fixture.row(&cooling).is_none());
 }
 
 /// R27.4, R27.10, R27.12, R27.13
