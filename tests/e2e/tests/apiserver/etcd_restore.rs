@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use holdfast_e2e::harness::{
     Fixture, Harness, Kind, PAUSE, egress, external_pool, pool, range, run_of, set,
 };
@@ -69,10 +71,10 @@ impl Scenario {
 
     /// Creates a StatefulSet, and waits for its IPs.
     async fn create_set(&self, name: &str) -> Vec<String> {
-        self.harness
-            .api
-            .create(Kind::StatefulSet, &set(&self.namespace, name, 2, "lan"))
-            .await;
+        // The garbage collector must not hide that a Pod has outlived its StatefulSet.
+        let mut set = set(&self.namespace, name, 2, "lan");
+        set["spec"]["template"]["metadata"]["finalizers"] = json!(["example.com/keep"]);
+        self.harness.api.create(Kind::StatefulSet, &set).await;
 
         let deadline = Instant::now() + DETECTION_TIMEOUT;
         loop {
@@ -114,21 +116,28 @@ impl Scenario {
             .to_owned()
     }
 
-    /// New owners get other IPs than the vanished ones, which get theirs back.
-    async fn expect_recovery(self) {
+    /// New owners get other IPs than the vanished ones, which get theirs back. Returns the ordinals
+    /// of `young` that held their IPs meanwhile.
+    async fn expect_recovery(self) -> Vec<u32> {
         assert_eq!(self.create_set("later").await, run_of("10.2.2.104", 2));
         assert_eq!(self.create_egress("later").await, "1.1.1.2");
 
+        // The controller manager goes on from its cache, so it may write a Pod of `young` into the
+        // restored etcd. Only such a Pod keeps its IP.
         let rows = self.harness.rows().await;
-        assert!(
-            rows.addresses(&self.namespace, "young").is_empty()
-                && !rows.egresses.contains_key("young")
-        );
-        assert_eq!(rows.kept.len(), 3, "{:?}", rows.kept);
+        let held = rows.addresses(&self.namespace, "young");
+        for ordinal in held.keys() {
+            let name = format!("young-{ordinal}");
+            let pod = self.harness.api.get(Kind::Pod, &self.namespace, &name);
+            assert!(pod.await.is_some(), "{name} is gone, but holds {held:?}");
+        }
+        assert!(!rows.egresses.contains_key("young"));
+        assert_eq!(rows.kept.len() + held.len(), 3, "{:?}", rows.kept);
 
         assert_eq!(self.create_set("young").await, run_of("10.2.2.102", 2));
         assert_eq!(self.create_egress("young").await, "1.1.1.1");
         self.harness.check().await;
+        held.into_keys().collect()
     }
 }
 
@@ -161,4 +170,33 @@ async fn an_api_server_may_be_restarted_only_after_the_restore() {
     control_plane.start_api_server();
 
     scenario.expect_recovery().await;
+}
+
+/// The restored etcd has a Pod without its StatefulSet, as after a controller's late write.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pod_that_outlives_its_stateful_set_keeps_its_ip() {
+    let scenario = Scenario::start().await;
+    let control_plane = scenario.harness.control_plane();
+    let namespace = &scenario.namespace;
+    scenario
+        .harness
+        .ledger("both Pods of `young`", |rows| {
+            (0..2).all(|ordinal| {
+                let key = (namespace.clone(), "young".to_owned(), ordinal);
+                rows.ordinals.get(&key).is_some_and(|row| row.pod.is_some())
+            })
+        })
+        .await;
+
+    control_plane.stop_api_server();
+    let key = BASE64_STANDARD.encode(format!("/registry/pods/{namespace}/young-1"));
+    let pod = control_plane.ask_etcd("kv/range", &json!({"key": key}));
+    control_plane.restore_etcd_without_bump();
+    control_plane.ask_etcd(
+        "kv/put",
+        &json!({"key": key, "value": pod["kvs"][0]["value"]}),
+    );
+    control_plane.start_api_server();
+
+    assert_eq!(scenario.expect_recovery().await, [1]);
 }
