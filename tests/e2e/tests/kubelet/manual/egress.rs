@@ -54,6 +54,10 @@ fn troubleshoot_mistakes(reader: &Reader, terminal: &mut Terminal<'_>) {
     assert!(!page.steps.is_empty(), "the page shows no output");
 
     reader.cluster.kubectl(&["apply", "-f", mistakes]).expect(0);
+    // Only a Pod that runs can leave with the wrong source IP.
+    reader
+        .cluster
+        .kube("-n shop wait pod/cart --for=condition=Ready --timeout=2m");
     terminal.follow(&page);
     reader
         .cluster
