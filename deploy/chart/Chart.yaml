@@ -1,8 +1,8 @@
 apiVersion: v2
 name: holdfast
 description: Static Pod IPs, floating IPs and highly available egress IPs. For the last two, set agent.enabled and agent.egressGateway.
-version: 0.7.0
-appVersion: 0.7.0
+version: 0.8.0
+appVersion: 0.8.0
 kubeVersion: ">=1.31.0-0"
 annotations:
   # The default of image.repository. It must match `image` in values.yaml.

@@ -9,7 +9,7 @@ selfRepair: true
 allowQuorumLoss: false
 # NAME:TAG, or a map with any of `repository`, `tag` and `pullPolicy`, as in `--set image.pullPolicy=Never`.
 # The pull policy applies to all of the chart's containers. See docs/reference/install.md#customise-the-pods.
-image: docker.io/library/holdfast:0.7.0
+image: docker.io/library/holdfast:0.8.0
 crds:
   # Install and upgrade Holdfast's CRDs. The chart never changes Antrea's, and never deletes a CRD.
   install: true

@@ -73,7 +73,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: certs
-          image: holdfast:0.7.0
+          image: holdfast:0.8.0
           args:
             - certs
             - --secrets=$(POD_NAMESPACE)

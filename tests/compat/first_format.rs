@@ -6,14 +6,11 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use holdfast_test_support::{Process, ROOT, Ran, command, free_addresses, run};
+use holdfast_test_support::{Process, Ran, command, free_addresses, run};
 use tempfile::TempDir;
 
 fn recorded(file: &str) -> PathBuf {
-    Path::new(ROOT)
-        .join("tests/compat/releases")
-        .join(crate::FIRST_FORMAT)
-        .join(file)
+    crate::locate_release(crate::FIRST_FORMAT).join(file)
 }
 
 fn unpacked() -> (TempDir, PathBuf) {

@@ -8,7 +8,7 @@ use std::future::{Ready, ready};
 use std::task::{Context, Poll};
 
 use holdfast_api::v1;
-use holdfast_test_support::{command, run};
+use holdfast_test_support::{assert_has, command, run};
 use prost::Message;
 use serde_json::{Value, json};
 use tonic::body::Body;
@@ -17,8 +17,6 @@ use tonic::server::{Grpc, UnaryService};
 use tonic::transport::server::{Server, TcpIncoming};
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
-
-use crate::stored::assert_has;
 
 const ADDRESS: &str = "203.0.113.17";
 const SINCE: &str = "2026-01-01T00:00:00Z";
@@ -103,7 +101,6 @@ impl Service<http::Request<Body>> for MockLeader {
     }
 }
 
-#[allow(clippy::needless_update, reason = "the messages may grow")]
 fn description() -> v1::DescribeResponse {
     let session = v1::NodeSession {
         node: "a".into(),
@@ -129,7 +126,7 @@ fn description() -> v1::DescribeResponse {
     }
 }
 
-/// Asserts that the one item of `holdfast NOUN list -o json` has all that 9f02e8c printed.
+/// Asserts that the one item of `holdfast NOUN list -o json` has all that the last release printed.
 fn assert_lists(noun: &str, released: &Value) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let _entered = runtime.enter();

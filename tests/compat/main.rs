@@ -1,12 +1,15 @@
-//! What was released keeps working. `releases/` has one directory for each release, which
-//! `cargo xtask record` wrote and which never changes.
+//! What any release has stored opens, and what the last release's manual shows keeps working.
+//!
+//! `releases/` has one directory for each release, which `cargo xtask record` wrote.
 //!
 //! | file of a release | has | checked by |
 //! |---|---|---|
 //! | `stored.tar.gz` | a data directory, a backup, an archive and an agent's directory | `stored` |
 //! | `answers.json` | what the release's CLI printed about that state | `stored` |
-//! | `surface.txt` | every name that a program or a manifest may rely on | `surface` |
-//! | `paths.rs` | the public Rust paths | the compiler |
+//! | `envelope.snapshot` | that backup, as the release sent it to the CLI of 0.3.0 | `stored` |
+//! | `held-at-N/` | the first two files, for older data that the release kept at cluster version N | `stored` |
+//! | `cluster/` | three replicas, four agents and the Kubernetes objects | the Egress tier's `stored` |
+//! | `surface.txt` | the documented names, only of the last release | `surface` |
 //!
 //! `gateway` has the JSON fields that the CLI prints only for a controller with an Egress gateway.
 //! `first_format` checks `releases/19a7e00`, which is no release: only its data has to open, by
@@ -17,46 +20,20 @@ mod gateway;
 mod stored;
 mod surface;
 
-#[allow(unused_imports, deprecated, reason = "that they resolve is the test")]
-mod paths_of_9f02e8c {
-    include!("releases/9f02e8c/paths.rs");
-}
-
-#[allow(unused_imports, deprecated, reason = "that they resolve is the test")]
-mod paths_of_727ea03 {
-    include!("releases/727ea03/paths.rs");
-}
-
-#[allow(unused_imports, deprecated, reason = "that they resolve is the test")]
-mod paths_of_9183eb3 {
-    include!("releases/9183eb3/paths.rs");
-}
-
-#[allow(unused_imports, deprecated, reason = "that they resolve is the test")]
-mod paths_of_dfcd73b {
-    include!("releases/dfcd73b/paths.rs");
-}
-
-#[allow(unused_imports, deprecated, reason = "that they resolve is the test")]
-mod paths_of_35af071 {
-    include!("releases/35af071/paths.rs");
-}
-
-#[allow(unused_imports, deprecated, reason = "that they resolve is the test")]
-mod paths_of_8456d74 {
-    include!("releases/8456d74/paths.rs");
-}
-
 use std::path::{Path, PathBuf};
 
+use holdfast_test_support::ROOT;
+
 const FIRST_FORMAT: &str = "19a7e00";
+const LAST_RELEASE: &str = "1661134";
+
+fn locate_release(commit: &str) -> PathBuf {
+    Path::new(ROOT).join("tests/compat/releases").join(commit)
+}
 
 /// The directory of each release.
 fn releases() -> Vec<PathBuf> {
-    let all = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/compat/releases")
-        .read_dir()
-        .expect("a directory");
+    let all = locate_release("").read_dir().expect("a directory");
     let all: Vec<PathBuf> = all
         .map(|entry| entry.expect("an entry").path())
         .filter(|path| !path.ends_with(FIRST_FORMAT))

@@ -5,7 +5,9 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use holdfast_test_support::{Process, command, eventually, free_addresses, run};
+use holdfast_test_support::{
+    Process, assert_same_answer, command, eventually, free_addresses, run,
+};
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 
@@ -16,20 +18,31 @@ struct Stored {
 }
 
 impl Stored {
+    fn unpack(recorded: &Path) -> Stored {
+        println!("{}", recorded.display());
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let packed = File::open(recorded.join("stored.tar.gz")).expect("it is recorded");
+        tar::Archive::new(flate2::read::GzDecoder::new(packed))
+            .unpack(&directory)
+            .expect("it unpacks");
+
+        let answers = fs::read(recorded.join("answers.json")).expect("it is recorded");
+        Stored {
+            directory,
+            answers: serde_json::from_slice(&answers).expect("JSON"),
+        }
+    }
+
     fn of_each_release() -> impl Iterator<Item = Stored> {
-        crate::releases().into_iter().map(|release| {
-            println!("{}", release.display());
-            let directory = tempfile::tempdir().expect("a temporary directory");
-            let packed = File::open(release.join("stored.tar.gz")).expect("each release has one");
-            tar::Archive::new(flate2::read::GzDecoder::new(packed))
-                .unpack(&directory)
-                .expect("it unpacks");
-            let answers = fs::read(release.join("answers.json")).expect("each release has one");
-            Stored {
-                directory,
-                answers: serde_json::from_slice(&answers).expect("JSON"),
-            }
-        })
+        let releases = crate::releases().into_iter();
+        releases.map(|release| Stored::unpack(&release))
+    }
+
+    /// That of each release, and the ledgers that are held at an older cluster version.
+    fn of_each_ledger() -> impl Iterator<Item = Stored> {
+        let held = ["1661134/held-at-1", "1661134/held-at-5"].into_iter();
+        let held = held.map(|path| Stored::unpack(&crate::locate_release(path)));
+        Stored::of_each_release().chain(held)
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -82,7 +95,7 @@ impl Stored {
             .expect(0)
         };
         for (words, released) in &self.answers {
-            assert_has(&ask(words).json(), released, words, words != "status");
+            assert_same_answer(words, &ask(words).json(), released);
         }
         ask("check");
         // A store that is set aside is rebuilt from snapshot and log, so the answers alone would
@@ -117,48 +130,10 @@ fn forget_what_a_restore_changes(answer: &mut Value) {
     }
 }
 
-/// Asserts that `now` has every field of `released`, which may have fewer. With `values`, these
-/// must be equal too.
-pub fn assert_has(now: &Value, released: &Value, path: &str, values: bool) {
-    match (now, released) {
-        (Value::Object(now), Value::Object(released)) => {
-            for (name, released) in released {
-                let now = now
-                    .get(name)
-                    .unwrap_or_else(|| panic!("{path}: the field {name} is gone"));
-                // The header names the replica and the time of the response. A message is for
-                // people.
-                let is_stable = !["header", "message"].contains(&name.as_str());
-                assert_has(
-                    now,
-                    released,
-                    &format!("{path} .{name}"),
-                    values && is_stable,
-                );
-            }
-        }
-        (Value::Array(now), Value::Array(released)) => {
-            assert!(
-                !values || now.len() == released.len(),
-                "{path}: {now:#?} was {released:#?}"
-            );
-            for (at, (now, released)) in now.iter().zip(released).enumerate() {
-                assert_has(now, released, &format!("{path}[{at}]"), values);
-            }
-        }
-        _ if values => assert_eq!(now, released, "{path}"),
-        _ => assert_eq!(
-            std::mem::discriminant(now),
-            std::mem::discriminant(released),
-            "the type of {path}"
-        ),
-    }
-}
-
 /// Its replica was killed with SIGKILL.
 #[test]
 fn a_data_directory_opens() {
-    for stored in Stored::of_each_release() {
+    for stored in Stored::of_each_ledger() {
         stored.assert_whole(&stored.path("data"));
     }
 }
@@ -166,7 +141,7 @@ fn a_data_directory_opens() {
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn the_store_is_rebuilt_from_the_snapshot_and_the_log() {
-    for stored in Stored::of_each_release() {
+    for stored in Stored::of_each_ledger() {
         fs::remove_dir_all(stored.path("data/ledger")).expect("it is there");
         stored.assert_whole(&stored.path("data"));
     }
@@ -175,7 +150,7 @@ fn the_store_is_rebuilt_from_the_snapshot_and_the_log() {
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn a_backup_is_restored() {
-    for mut stored in Stored::of_each_release() {
+    for mut stored in Stored::of_each_ledger() {
         let data = stored.restore(&["backup.snapshot"]);
         stored.assert_whole(&data);
     }
@@ -185,10 +160,35 @@ fn a_backup_is_restored() {
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn an_archive_is_restored() {
-    for mut stored in Stored::of_each_release() {
+    for mut stored in Stored::of_each_ledger() {
         let archive = stored.path("archive");
         let data = stored.restore(&["--archive", archive.to_str().expect("text")]);
         stored.assert_whole(&data);
+    }
+}
+
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn a_backup_in_an_envelope_is_restored() {
+    for commit in ["dfcd73b", "35af071", "8456d74", "1661134"] {
+        let release = crate::locate_release(commit);
+        let envelope = release.join("envelope.snapshot");
+
+        let mut stored = Stored::unpack(&release);
+        let data = stored.restore(&[envelope.to_str().expect("text")]);
+        stored.assert_whole(&data);
+    }
+}
+
+/// Under today's rules, some of these entries would allocate other IPs.
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn the_whole_log_is_replayed_under_the_rules_that_wrote_it() {
+    for stored in Stored::of_each_ledger() {
+        for derived in ["data/ledger", "data/snapshots"] {
+            fs::remove_dir_all(stored.path(derived)).expect("it is there");
+        }
+        stored.assert_whole(&stored.path("data"));
     }
 }
 

@@ -1,13 +1,17 @@
-//! The released interface may only grow. Each name is one line of `surface.txt`.
+//! What the last release's manual shows keeps working. Each name is one line of `surface.txt`.
+//!
+//! A line may be deleted there if users gain by it, and the changelog has the upgrade step.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use holdfast_test_support::ROOT;
 use holdfast_test_support::metrics::list;
+use holdfast_test_support::{LocalCluster, ROOT};
 use prost_reflect::DescriptorPool;
 use serde_json::{Value, json};
+
+const CLIENT_API: &str = "holdfast.v1";
 
 type Lines = BTreeSet<String>;
 
@@ -70,7 +74,7 @@ fn protobuf(lines: &mut Lines) {
     let pool = DescriptorPool::decode(holdfast_api::FILE_DESCRIPTOR_SET).expect("descriptors");
     for message in pool
         .all_messages()
-        .filter(|it| it.package_name().starts_with("holdfast"))
+        .filter(|it| it.package_name() == CLIENT_API)
     {
         lines.extend(message.fields().map(|field| {
             let name = field.full_name();
@@ -85,14 +89,14 @@ fn protobuf(lines: &mut Lines) {
     }
     for kind in pool
         .all_enums()
-        .filter(|it| it.package_name().starts_with("holdfast"))
+        .filter(|it| it.package_name() == CLIENT_API)
     {
         lines.extend(
             kind.values()
                 .map(|value| format!("enum {} = {}", value.full_name(), value.number())),
         );
     }
-    for service in pool.services() {
+    for service in pool.services().filter(|it| it.package_name() == CLIENT_API) {
         lines.extend(service.methods().map(|it| {
             let stream = |streams| if streams { "stream " } else { "" };
             let input = stream(it.is_client_streaming());
@@ -142,7 +146,7 @@ fn schema(path: &str, node: &Value, lines: &mut Lines) {
 }
 
 fn crds(lines: &mut Lines) {
-    let yaml = holdfast_bridge::crds::yaml(None).expect("they can be written");
+    let yaml = holdfast_k8s_objects::crds::yaml(None).expect("they can be written");
     for crd in serde_saphyr::from_multiple::<Value>(&yaml).expect("YAML") {
         let name = crd["metadata"]["name"].as_str().expect("a name");
         let short_names = crd["spec"]["names"]["shortNames"]
@@ -231,7 +235,7 @@ fn surface() -> Lines {
     metrics(&mut lines);
     crds(&mut lines);
     lines.extend(
-        holdfast_bridge::translate::annotations::names().map(|name| format!("annotation {name}")),
+        holdfast_k8s_translate::annotations::names().map(|name| format!("annotation {name}")),
     );
     for folder in ["k8s", "k8s-bridge/src"] {
         qualified_names(&Path::new(ROOT).join(folder), &mut lines);
@@ -248,30 +252,65 @@ fn surface() -> Lines {
     lines
 }
 
+/// The text of all pages below a path.
+fn read_pages(path: &Path) -> String {
+    if path.is_dir() {
+        let entries = path.read_dir().expect("a directory");
+        entries
+            .map(|entry| read_pages(&entry.expect("an entry").path()))
+            .collect()
+    } else if path.extension().is_some_and(|extension| extension == "md") {
+        fs::read_to_string(path).expect("text")
+    } else {
+        String::new()
+    }
+}
+
+/// The reference has all other kinds of names, because it is generated from the same sources.
+fn write_documented(lines: &Lines, file: &Path) {
+    let manual = ["README.md", "docs"].map(|path| read_pages(&Path::new(ROOT).join(path)));
+    let manual = manual.concat();
+    let is_documented = |line: &&str| match line.split_once(' ') {
+        Some(("path" | "name", name)) => {
+            let is_base = Path::new(ROOT).join(name).join("kustomization.yaml");
+            manual.contains(name) || is_base.exists()
+        }
+        _ => true,
+    };
+
+    let documented = lines.iter().map(String::as_str).filter(is_documented);
+    fs::write(file, Vec::from_iter(documented).join("\n") + "\n").expect("writes");
+}
+
 #[test]
-fn no_released_name_is_gone() {
+fn no_documented_name_of_the_last_release_is_gone() {
     let now = surface();
     // `cargo xtask record` sets this.
     if let Some(new) = std::env::var_os("HOLDFAST_RECORD") {
-        fs::write(
-            Path::new(&new).join("surface.txt"),
-            Vec::from_iter(now.clone()).join("\n") + "\n",
-        )
-        .expect("writes");
+        write_documented(&now, &Path::new(&new).join("surface.txt"));
     }
-    for release in crate::releases() {
-        let released =
-            fs::read_to_string(release.join("surface.txt")).expect("each release has one");
-        let gone: Vec<&str> = released
-            .lines()
-            .filter(|line| !now.contains(*line))
-            .collect();
-        assert!(
-            gone.is_empty(),
-            "{} has these, so they must stay: {gone:#?}",
-            release.display()
-        );
-    }
+
+    let file = crate::locate_release(crate::LAST_RELEASE).join("surface.txt");
+    let released = fs::read_to_string(file).expect("it is recorded");
+    let gone: Vec<&str> = released
+        .lines()
+        .filter(|line| !now.contains(*line))
+        .collect();
+    assert!(gone.is_empty(), "the last release has these: {gone:#?}");
+}
+
+/// `docs/reference/rust-crates.md` shows these.
+#[tokio::test]
+#[allow(clippy::field_reassign_with_default, reason = "the page does so")]
+async fn the_documented_rust_items_work() {
+    let mut options = holdfast_statemachine::command::PoolOptions::default();
+    options.is_floating = true;
+    assert_ne!(options, Default::default());
+
+    let cluster = LocalCluster::start(1, &[]);
+    let client = holdfast_api::Client::new(&cluster.endpoints).expect("an endpoint");
+    let status = client.status(holdfast_api::v1::StatusRequest {}).await;
+    assert_eq!(status.expect("it answers").name, "a");
 }
 
 #[test]

@@ -317,9 +317,10 @@ fn record_release(sh: &Shell, directory: &Path) -> Result<()> {
     // complete.
     let draft = build::target_dir().join("record");
     sh.remove_path(&draft)?;
-    sh.cmd(build::profile_dir("debug").join("record"))
-        .arg(&draft)
-        .run()?;
+    let record = build::profile_dir("debug").join("record");
+    for part in ["replica", "cluster"] {
+        cmd!(sh, "{record} {part} {draft}").run()?;
+    }
     cmd!(
         sh,
         "cargo test --workspace --locked --test compat -- surface::"

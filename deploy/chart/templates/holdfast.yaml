@@ -7,7 +7,7 @@ A test checks that Helm and kustomize render the same objects.
 {{- $live := lookup "apps/v1" "StatefulSet" $namespace "holdfast" }}
 {{- $image := include "holdfast.image" (dict "root" . "live" $live) }}
 {{- /* An earlier release may lack commands that the chart runs, and --reuse-values keeps the previous chart's default image. */ -}}
-{{- if regexMatch ":v?0[.][123456][.]0(@|$)" $image }}
+{{- if regexMatch ":v?0[.][1-7][.]0(@|$)" $image }}
   {{- fail (printf "image is %s, but this chart needs a build of %s under a new tag: set image, or use --reset-then-reuse-values instead of --reuse-values" $image .Chart.AppVersion) }}
 {{- end }}
 {{- /* Helm removes a value that is set to null. */ -}}

@@ -4,6 +4,7 @@
 
 #![allow(missing_docs, reason = "only tests use this crate")]
 
+mod answers;
 mod binary;
 mod dev;
 mod files;
@@ -14,6 +15,7 @@ pub mod requests;
 mod secured;
 mod wait;
 
+pub use answers::{assert_has, assert_same_answer};
 pub use binary::{PATIENCE, Ran, SLOW_ELECTIONS, binary, command, command_of, holdfast, run};
 pub use dev::Dev;
 pub use files::{ROOT, assert_generated, copied_examples, credentials, examples, manifests};

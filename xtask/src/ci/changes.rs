@@ -20,6 +20,8 @@ const FIRST_TIER_ONLY: &[&str] = &[
     "fuzz",
     "tests/compat",
 ];
+/// What the releases have stored, which system tests open too.
+const RECORDINGS: &str = "tests/compat/releases";
 /// The folders of tests that are not below a `src`, and that no library needs.
 const LIBRARY_TESTS: &[&str] = &[
     "k8s/manifests/tests",
@@ -128,7 +130,7 @@ pub fn can_affect(
 
 /// Whether a tier may depend on a file.
 pub fn is_input(sh: &Shell, file: &Path, tier: &Tier) -> Result<bool> {
-    if is_manifest(file) || is_under(file, tier.sources) {
+    if is_manifest(file) || file.starts_with(RECORDINGS) || is_under(file, tier.sources) {
         return Ok(true);
     }
     if is_under(file, FIRST_TIER_ONLY)

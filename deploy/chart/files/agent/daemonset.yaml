@@ -93,7 +93,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: agent
-          image: holdfast:0.7.0
+          image: holdfast:0.8.0
           args: [agent, --install]
           env:
             - name: POD_NAMESPACE

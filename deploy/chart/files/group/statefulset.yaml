@@ -48,7 +48,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: holdfast
-          image: holdfast:0.7.0
+          image: holdfast:0.8.0
           # All other options are environment variables, so that a patch can set a single one.
           args:
             - serve

@@ -1,11 +1,15 @@
-//! `cargo xtask record`: makes a build store every kind of state, and writes `stored.tar.gz` and
-//! `answers.json` in `tests/compat/releases`.
+//! `cargo xtask record`: makes a build store every kind of state, for `tests/compat/releases`.
+//!
+//! `record replica DIR` writes `stored.tar.gz` and `answers.json`. `record cluster DIR` writes the
+//! directory `cluster`.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use holdfast_e2e::cluster::runtime::{GROUP, Runtime};
-use holdfast_e2e::lan;
+use holdfast_e2e::lab::Lab;
+use holdfast_e2e::lab::recording::Recording;
+use holdfast_e2e::lan::{self, Fixture};
 use holdfast_test_support::{Ran, binary, command, eventually, examples, run};
 use serde_json::{Map, Value};
 
@@ -32,11 +36,26 @@ fn holdfast(words: &str) -> Ran {
 }
 
 fn main() -> ExitCode {
-    let out = PathBuf::from(std::env::args_os().nth(1).expect("the directory to write"));
+    let out = PathBuf::from(std::env::args_os().nth(2).expect("the directory to write"));
+    match std::env::args().nth(1).as_deref() {
+        Some("replica") => record_replica(&out),
+        Some("cluster") => record_cluster(out),
+        other => panic!("{other:?} is neither `replica` nor `cluster`"),
+    }
+}
+
+fn record_cluster(out: PathBuf) -> ExitCode {
+    lan::run(async |directory| {
+        let record = move || Recording::of(&out).write(&mut Lab::start(directory));
+        tokio::task::spawn_blocking(record).await.expect("records");
+    })
+}
+
+fn record_replica(out: &Path) -> ExitCode {
     lan::run(async |directory| {
         let stored = directory.join("stored");
         std::fs::create_dir_all(&stored)
-            .and_then(|()| std::fs::create_dir_all(&out))
+            .and_then(|()| std::fs::create_dir_all(out))
             .expect("directories");
         let mut runtime = Runtime::of_build(&binary(), directory.clone()).await;
         fill(&mut runtime, &stored).await;

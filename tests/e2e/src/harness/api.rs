@@ -114,6 +114,20 @@ impl Kind {
         }
     }
 
+    /// Where the API server keeps the objects in etcd.
+    pub fn etcd_prefix(self) -> String {
+        match self.described() {
+            (_, _, "Node", _) => "/registry/minions/".to_owned(),
+            ("" | "apps" | "coordination.k8s.io", _, _, plural) => format!("/registry/{plural}/"),
+            (group, _, _, plural) => format!("/registry/{group}/{plural}/"),
+        }
+    }
+
+    /// Its `apiVersion`.
+    pub fn api_version(self) -> String {
+        self.resource().api_version
+    }
+
     fn resource(self) -> ApiResource {
         let (group, version, kind, plural) = self.described();
         ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, kind), plural)
@@ -152,14 +166,9 @@ impl Api {
 
     /// Creates an object that may be refused.
     pub async fn try_create(&self, kind: Kind, object: &Value) -> Result<Value, kube::Error> {
-        let (group, version, name, _) = kind.described();
         let mut object = object.clone();
-        object["apiVersion"] = if group.is_empty() {
-            version.into()
-        } else {
-            format!("{group}/{version}").into()
-        };
-        object["kind"] = name.into();
+        object["apiVersion"] = kind.api_version().into();
+        object["kind"] = kind.name().into();
         let namespace = object["metadata"]["namespace"]
             .as_str()
             .unwrap_or_default()

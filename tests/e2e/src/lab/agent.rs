@@ -37,7 +37,7 @@ impl Agent {
         }
     }
 
-    fn path(&self, name: &str) -> String {
+    pub fn path(&self, name: &str) -> String {
         format!("{MEMORY}/{}/{name}", self.node)
     }
 

@@ -15,6 +15,7 @@ pub mod objects;
 pub mod observer;
 pub mod pool;
 pub mod racks;
+pub mod recording;
 pub mod replicas;
 pub mod rollout;
 pub mod route;

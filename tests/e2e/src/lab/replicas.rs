@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use holdfast_api::v1::command::Action;
 use holdfast_api::v1::{self, DescribeResponse, NodeSession};
@@ -185,6 +186,29 @@ impl Replicas {
         let mut printed: Value =
             serde_json::from_str(&self.holdfast(&format!("{words} -o json"))).expect("JSON");
         serde_json::from_value(printed["items"].take()).expect("it has items")
+    }
+
+    /// The last index in the log of a replica that runs.
+    pub fn read_last_log_index(&self, at: usize) -> u64 {
+        let status = async {
+            Client::new([ENDPOINTS[at]])?
+                .status(v1::StatusRequest {})
+                .await
+        };
+        let status = self.runtime.block_on(status).expect("it answers");
+        status.last_log_index
+    }
+
+    /// Proposes an entry that changes nothing to one replica, and does not wait for a quorum.
+    pub fn propose_nothing(&self, at: usize) {
+        let undrain = Action::Undrain(v1::Undrain {
+            node: "node1".to_owned(),
+        });
+        let proposal = async {
+            let client = Client::new([ENDPOINTS[at]])?.with_timeout(Duration::from_millis(500));
+            client.propose(propose([undrain])).await
+        };
+        drop(self.runtime.block_on(proposal));
     }
 
     pub fn try_describe(&self) -> Result<DescribeResponse, ClientError> {

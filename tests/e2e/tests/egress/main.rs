@@ -46,6 +46,7 @@ mod scopes;
 mod selection;
 mod sources;
 mod steering;
+mod stored;
 mod transactions;
 mod untidy;
 mod user_namespaces;
@@ -239,6 +240,14 @@ const SCOPES: &[Case<Lab>] = &[
     case!(pod_ranges::the_first_pod_of_one_does_not_leave_with_its_nodes_ip),
 ];
 
+const STORED: &[Case<Lab>] = &[
+    case!(stored::three_replicas_of_each_release_agree_and_answer_as_it_did),
+    case!(stored::installs_of_0_2_0_and_0_6_0_start_on_their_data),
+    case!(stored::installs_of_the_other_releases_start_on_their_data),
+    case!(stored::the_objects_of_each_release_rebuild_a_lost_ledger),
+    case!(stored::the_checkpoint_of_each_release_starts_a_pod_without_a_leader),
+];
+
 const UNTIDY: &[Case<Lab>] = &[case!(untidy::every_ip_passes_what_a_plain_snat_passes)];
 
 /// These bound the time of a move, with all the agents' work, or that of an `iptables-save`. Beside
@@ -264,6 +273,7 @@ fn main() -> ExitCode {
         Suite::new("failover", FAILOVER),
         Suite::new("networks", NETWORKS),
         Suite::new("errors", SCOPES),
+        Suite::new("releases", STORED),
         // A fourth lab beside those would starve all of them on two cores.
         Suite::new("sites", SITES).alone(),
         Suite::new("one_to_one", FLOATING).alone(),

@@ -1,0 +1,137 @@
+//! This build on the whole installation that each release has left. That is the upgrade by stopping
+//! everything, and starting on the same data.
+
+use holdfast_e2e::harness::Kind;
+use holdfast_e2e::lab::Lab;
+use holdfast_e2e::lab::floating::expect_working;
+use holdfast_e2e::lab::host::{MAIN, SELECTED, ip};
+use holdfast_e2e::lab::recording::{
+    FLOATING_POD, IPAM_NODE, Recording, add_sandbox, ask, list_objects, start_without_kubernetes,
+};
+use holdfast_e2e::lab::route::expect_sources;
+use holdfast_e2e::lab::wait::until;
+use holdfast_test_support::assert_same_answer;
+use serde_json::{Value, json};
+
+const V0_1_0: &str = "9f02e8c";
+const V0_2_0: &str = "727ea03";
+const V0_6_0: &str = "8456d74";
+const IP_OF_KV_0: &str = "10.88.100.1";
+
+pub fn three_replicas_of_each_release_agree_and_answer_as_it_did(lab: &mut Lab) {
+    for recording in Recording::list() {
+        recording.load(lab);
+        let _replicas = start_without_kubernetes(lab);
+
+        for (words, released) in recording.read_answers() {
+            assert_same_answer(&words, &ask(lab, &words), &released);
+        }
+        // This compares the rows that the release has written with those that this build has.
+        lab.replicas.holdfast("check");
+        for replica in lab.replicas.items("status") {
+            assert_eq!(replica["rules"]["inForce"], 6, "{replica:#}");
+        }
+    }
+    lab.revive();
+}
+
+pub fn installs_of_0_2_0_and_0_6_0_start_on_their_data(lab: &mut Lab) {
+    for commit in [V0_2_0, V0_6_0] {
+        start_on_data(lab, &Recording::of_commit(commit));
+    }
+}
+
+pub fn installs_of_the_other_releases_start_on_their_data(lab: &mut Lab) {
+    let tested = [V0_2_0, V0_6_0].map(Recording::of_commit);
+    for recording in Recording::list() {
+        if !tested.contains(&recording) {
+            start_on_data(lab, &recording);
+        }
+    }
+}
+
+pub fn the_objects_of_each_release_rebuild_a_lost_ledger(lab: &mut Lab) {
+    for recording in Recording::list() {
+        recording.load(lab);
+        lab.replicas.lose_data();
+        lab.free_controller_lease();
+
+        lab.revive();
+        expect_same_ips(lab, &recording);
+    }
+}
+
+/// 0.1.0 wrote no checkpoint.
+pub fn the_checkpoint_of_each_release_starts_a_pod_without_a_leader(lab: &mut Lab) {
+    for recording in Recording::list() {
+        if recording == Recording::of_commit(V0_1_0) {
+            continue;
+        }
+
+        recording.load(lab);
+        lab.agent(IPAM_NODE).start(&[], &[]);
+        assert_eq!(add_sandbox(lab, "second"), ip(IP_OF_KV_0));
+        let log = lab.agent(IPAM_NODE).log().join("\n");
+        assert!(log.contains("from the checkpoint"), "{log}");
+    }
+    lab.revive();
+}
+
+fn start_on_data(lab: &mut Lab, recording: &Recording) {
+    recording.load(lab);
+    lab.revive();
+    expect_same_ips(lab, recording);
+
+    // Only the ledger knows of this owner.
+    let list_grants = |grants: &Value| -> Vec<Value> {
+        let items = grants["items"].as_array().expect("a list").iter();
+        items
+            .map(|grant| json!([grant["address"], grant["owner"]]))
+            .collect()
+    };
+    let released = list_grants(&recording.read_answers()["grant list"]);
+    assert!(
+        released
+            .iter()
+            .any(|grant| grant.to_string().contains("vm-1"))
+    );
+    assert_eq!(list_grants(&ask(lab, "grant list")), released);
+
+    let cluster = &recording.read_answers()["grant list"]["header"]["cluster"];
+    assert!(cluster.is_string(), "{cluster}");
+    assert_eq!(ask(lab, "grant list")["header"]["cluster"], *cluster);
+    lab.replicas.holdfast("check");
+}
+
+/// Checks the IPs by their packets, and by what the objects say.
+fn expect_same_ips(lab: &mut Lab, recording: &Recording) {
+    let released = recording.read_objects();
+    expect_sources(&SELECTED, MAIN);
+    if released.contains_key(&format!("{}default/db-0", Kind::Pod.etcd_prefix())) {
+        expect_working(lab, FLOATING_POD);
+    }
+    assert_eq!(add_sandbox(lab, "second"), ip(IP_OF_KV_0));
+
+    for (key, before) in &released {
+        let is_same = |now: &Value| {
+            let annotations = before["metadata"]["annotations"].as_object();
+            let mut annotations = annotations.into_iter().flatten();
+            let kept = ["/metadata/uid", "/status/egressIP", "/status/egressIPs"];
+
+            kept.iter()
+                .all(|path| now.pointer(path) == before.pointer(path))
+                && (key.contains("/leases/")
+                    || annotations.all(|(name, ips)| now["metadata"]["annotations"][name] == *ips))
+        };
+        until(
+            &format!("{key} is kept"),
+            || list_objects(lab)[key].take(),
+            is_same,
+        );
+    }
+
+    let events = ["get", "events", "-A", "--field-selector=reason=Renumbered"];
+    assert_eq!(lab.control_plane.kubectl(&events).expect(0).out, "");
+    // The next recording has another history.
+    lab.observer.take();
+}
