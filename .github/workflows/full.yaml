@@ -10,11 +10,6 @@ on:
         description: The HOLDFAST_SEED of an earlier run, instead of a new one
         type: string
   workflow_call:
-    inputs:
-      release:
-        description: Also upgrade from the releases before the last two
-        type: boolean
-        required: true
 
 permissions:
   contents: read
@@ -36,7 +31,7 @@ jobs:
           SEED: ${{ inputs.seed }}
         run: |
           [ -z "$SEED" ] || export HOLDFAST_SEED=$SEED
-          cargo xtask matrix ${{ inputs.release && '--release' || '' }} | tee --append "$GITHUB_OUTPUT"
+          cargo xtask matrix | tee --append "$GITHUB_OUTPUT"
 
   step:
     name: ${{ matrix.name }}

@@ -33,8 +33,6 @@ jobs:
   full:
     needs: check
     uses: ./.github/workflows/full.yaml
-    with:
-      release: true
 
   amd64:
     needs: check

@@ -39,7 +39,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          # The upgrade tier builds the releases.
+          # The upgrade tier builds the last release.
           fetch-depth: 0
           persist-credentials: false
       - name: Prepare the runner

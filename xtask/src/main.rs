@@ -15,7 +15,6 @@ mod links;
 mod lint;
 mod prerequisites;
 mod publish;
-mod released_crates;
 mod releases;
 mod screenshot;
 mod seed;
@@ -66,8 +65,8 @@ enum Task {
     Kernel(TestArgs),
     /// Test tier: real kubelets, containerd and CNI plugins
     Kubelet(TestArgs),
-    /// Test tier: upgrades from the last two releases, also by Helm on real kubelets, and to a
-    /// simulated next one. With --ignored, from the older releases
+    /// Test tier: upgrades from the last release, also by Helm on real kubelets, and to a simulated
+    /// next one
     Upgrade(TestArgs),
     /// Test tier: push the artifacts of `dist` to a registry on loopback, and install from there
     Registry(TestArgs),
@@ -95,13 +94,7 @@ enum Task {
     /// Run the lints, `cargo test --workspace` and the main system tests, or with --full all tests
     Ci(ci::Ci),
     /// Print a seed and the steps of the full run, as the matrix of a workflow
-    Matrix(ci::Matrix),
-    /// Type-check the crates of a release against today's libraries
-    ReleasedCrates {
-        /// The release
-        #[arg(default_value = releases::LAST)]
-        commit: String,
-    },
+    Matrix,
     /// Run rustfmt, clippy, rustdoc, cargo-deny, shellcheck, actionlint, and check links, versions
     /// and the chart's files
     Lint,
@@ -174,7 +167,7 @@ fn run() -> Result<()> {
         Task::Egress(it) => tiers::EGRESS.run(sh, &it.args),
         Task::Kernel(it) => tiers::KERNEL.run(sh, &it.args),
         Task::Kubelet(it) => tiers::KUBELET.run(sh, &it.args),
-        Task::Upgrade(it) => test_upgrades(sh, &it.args),
+        Task::Upgrade(it) => tiers::UPGRADE.run(sh, &it.args),
         Task::Addons(it) => tiers::ADDONS.run(sh, &it.args),
         Task::Cni { name, test } => name.tier().run(sh, &test.args),
         Task::Registry(it) => tiers::REGISTRY.run(sh, &it.args),
@@ -191,8 +184,7 @@ fn run() -> Result<()> {
         Task::Soak { tier, test } => soak(sh, tier.as_deref(), &test.args),
         Task::Fuzz(it) => it.run(sh),
         Task::Ci(it) => it.run(sh),
-        Task::Matrix(it) => it.run(sh),
-        Task::ReleasedCrates { commit } => released_crates::check(sh, &commit),
+        Task::Matrix => ci::print_matrix(sh),
         Task::Lint => lint::run(sh),
         Task::Advisories => lint::check_advisories(sh),
         Task::Tools { tools } => tools::install(
@@ -229,18 +221,6 @@ fn open_checkout() -> Result<Shell> {
             .expect("xtask is in the workspace"),
     );
     Ok(sh)
-}
-
-fn test_upgrades(sh: &Shell, args: &[String]) -> Result<()> {
-    let needs_older_releases = args
-        .iter()
-        .any(|arg| arg == "--ignored" || arg == "--include-ignored");
-    if needs_older_releases {
-        prerequisites::check(tiers::UPGRADE_FROM_OLDER.prerequisites)?;
-        tools::install(sh, tiers::UPGRADE_FROM_OLDER.tools)?;
-    }
-
-    tiers::UPGRADE.run(sh, args)
 }
 
 fn soak(sh: &Shell, only: Option<&str>, args: &[String]) -> Result<()> {

@@ -1,4 +1,4 @@
-//! Builds Holdfast's releases from this repository's history.
+//! Builds the last release from this repository's history.
 
 use std::path::Path;
 
@@ -8,26 +8,14 @@ use xshell::{Shell, cmd};
 use crate::build;
 
 /// The commit of the last release.
-pub const LAST: &str = "8456d74";
-/// The commit of the release before it.
-pub const PREVIOUS: &str = "35af071";
-/// The commits of the releases before these two, separated by spaces.
-pub const OLDER: &str = "dfcd73b 9183eb3 727ea03 9f02e8c";
-
-/// Lists the commits of all releases, the last one first.
-pub fn list_commits() -> Vec<&'static str> {
-    [LAST, PREVIOUS]
-        .into_iter()
-        .chain(OLDER.split(' '))
-        .collect()
-}
+pub const LAST: &str = "1661134";
 
 /// Unpacks a release into a new directory, and returns a shell there.
 ///
 /// Cargo in that shell uses this checkout's profiles and build directory, so it reuses each
 /// dependency whose version and features are unchanged. Its binaries go into the release's own
 /// `target`.
-pub fn unpack(sh: &Shell, commit: &str, directory: &Path) -> Result<Shell> {
+fn unpack(sh: &Shell, commit: &str, directory: &Path) -> Result<Shell> {
     sh.remove_path(directory)?;
     let archive = sh.create_dir(directory)?.join("source.tar");
     let exported = cmd!(sh, "git archive --output {archive} {commit}").run();
@@ -37,7 +25,7 @@ pub fn unpack(sh: &Shell, commit: &str, directory: &Path) -> Result<Shell> {
 
     let release = sh.clone();
     release.change_dir(directory);
-    // With the times of the commit, an older release would look as if it were built already.
+    // With the times of the commit, the release would look as if it were built already.
     cmd!(release, "tar --extract --touch --file {archive}").run()?;
 
     let current: toml::Table = sh.read_file("Cargo.toml")?.parse()?;

@@ -276,7 +276,7 @@ pub const UPGRADE: Tier = Tier {
     selection: "--test upgrade --test upgrade_agents --test upgrade_chart",
     sources: &[
         "tests/e2e/tests/upgrade",
-        "tests/e2e/tests/upgrade_agents",
+        "tests/e2e/tests/upgrade_agents.rs",
         "tests/e2e/tests/upgrade_chart.rs",
     ],
     prerequisites: CLUSTER_PREREQUISITES,
@@ -287,7 +287,6 @@ pub const UPGRADE: Tier = Tier {
         Tool::Containerd,
         Tool::DebianPlugins,
         Tool::LastRelease,
-        Tool::PreviousRelease,
     ],
     build: |sh| build::build_next_release(sh).and_then(|()| image::build_test_image(sh)),
 };
@@ -298,19 +297,6 @@ pub const UPGRADE_FROM_LAST: Tier = Tier {
     prerequisites: &[READELF],
     tools: &[Tool::LastRelease],
     build: |_| Ok(()),
-    ..UPGRADE
-};
-
-/// The ignored tests of the upgrade tier, which need the releases before the last two.
-pub const UPGRADE_FROM_OLDER: Tier = Tier {
-    tools: &[
-        Tool::Kubernetes,
-        Tool::Helm4,
-        Tool::Etcd,
-        Tool::Containerd,
-        Tool::DebianPlugins,
-        Tool::OlderReleases,
-    ],
     ..UPGRADE
 };
 

@@ -52,11 +52,6 @@ pub enum Tool {
     CargoFuzz,
     /// The last release of Holdfast, built from this repository's history
     LastRelease,
-    /// The release before that one
-    PreviousRelease,
-    /// The releases before those two
-    #[value(alias = "released")]
-    OlderReleases,
 }
 
 impl Tool {
@@ -84,8 +79,6 @@ impl Tool {
             Tool::Cilium => cnis::CILIUM,
             Tool::CargoFuzz => "cargo-fuzz@0.13.2",
             Tool::LastRelease => releases::LAST,
-            Tool::PreviousRelease => releases::PREVIOUS,
-            Tool::OlderReleases => releases::OLDER,
         }
     }
 
@@ -183,10 +176,7 @@ impl Tool {
                     out.join("cargo-fuzz"),
                 )?)
             }
-            Tool::LastRelease | Tool::PreviousRelease | Tool::OlderReleases => self
-                .pin()
-                .split(' ')
-                .try_for_each(|commit| releases::install(sh, commit, work, out)),
+            Tool::LastRelease => releases::install(sh, self.pin(), work, out),
         }
     }
 }
@@ -214,8 +204,8 @@ pub fn install(sh: &Shell, tools: &[Tool]) -> Result<()> {
     for tool in tools {
         let mut hasher = DefaultHasher::new();
         tool.pin().hash(&mut hasher);
-        if let Tool::LastRelease | Tool::PreviousRelease | Tool::OlderReleases = tool {
-            // This script packs their images.
+        if let Tool::LastRelease = tool {
+            // This script packs its image.
             include_str!("../../deploy/image").hash(&mut hasher);
         }
         let stamp = stamps.join(format!("{tool:?}"));

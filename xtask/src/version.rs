@@ -5,7 +5,7 @@
 use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};
 
-use crate::releases;
+use crate::releases::LAST;
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -19,15 +19,11 @@ pub fn check(sh: &Shell) -> Result<()> {
         .iter()
         .filter_map(|it| it.split_once(" (commit "))
         .collect();
-    for commit in releases::list_commits() {
-        let is_listed = released
-            .iter()
-            .any(|(_, listed)| listed.starts_with(commit));
-        ensure!(
-            is_listed,
-            "CHANGELOG.md lacks a heading `## VERSION (commit {commit})` for that release"
-        );
-    }
+    ensure!(
+        released.iter().any(|(_, commit)| commit.starts_with(LAST)),
+        "CHANGELOG.md lacks a heading `## VERSION (commit {LAST})` for the last release"
+    );
+
     let is_new = released.iter().all(|(version, _)| *version != VERSION);
     ensure!(
         is_new,

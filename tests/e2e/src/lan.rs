@@ -102,16 +102,6 @@ impl Suite {
             ..self
         }
     }
-
-    /// Runs the suite's cases only with `--ignored` or `--include-ignored`.
-    #[must_use]
-    pub fn ignored(self) -> Suite {
-        let trials = self.trials.into_iter();
-        Suite {
-            trials: trials.map(|trial| trial.with_ignored_flag(true)).collect(),
-            ..self
-        }
-    }
 }
 
 /// The `main` of a test program. It takes the arguments of libtest. `--test-threads` limits the

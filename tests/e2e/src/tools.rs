@@ -46,59 +46,19 @@ pub fn built(name: &str) -> PathBuf {
     path
 }
 
-/// A release of Holdfast.
-#[derive(Clone, Copy, Debug)]
-pub struct Release {
-    commit: &'static str,
-    /// The newest cluster version that it supports.
-    pub version: u32,
-    /// The tag of its image, and the version that its binary reports. 0.2.0 calls itself 0.1.0.
-    pub tag: &'static str,
-}
+/// The last release of Holdfast.
+pub mod last_release {
+    use std::path::PathBuf;
 
-impl Release {
-    pub const FIRST: Release = Release {
-        commit: "9f02e8c",
-        version: 1,
-        tag: "0.1.0",
-    };
-    pub const SECOND: Release = Release {
-        commit: "727ea03",
-        version: 2,
-        tag: "0.1.0",
-    };
-    pub const THIRD: Release = Release {
-        commit: "9183eb3",
-        version: 3,
-        tag: "0.3.0",
-    };
-    pub const FOURTH: Release = Release {
-        commit: "dfcd73b",
-        version: 4,
-        tag: "0.4.0",
-    };
-    pub const FIFTH: Release = Release {
-        commit: "35af071",
-        version: 5,
-        tag: "0.5.0",
-    };
-    pub const LAST: Release = Release {
-        commit: "8456d74",
-        version: 6,
-        tag: "0.6.0",
-    };
-    pub const ALL: [Release; 6] = [
-        Release::FIRST,
-        Release::SECOND,
-        Release::THIRD,
-        Release::FOURTH,
-        Release::FIFTH,
-        Release::LAST,
-    ];
+    const COMMIT: &str = "1661134";
+    /// The newest cluster version that it supports.
+    pub const CLUSTER_VERSION: u32 = 6;
+    /// The tag of its image, and the version that its binary reports.
+    pub const TAG: &str = "0.7.0";
 
     /// Its `holdfast`. Its image `holdfast.tar` and its `deploy` lie beside it.
     #[track_caller]
-    pub fn binary(self) -> PathBuf {
-        tool(&format!("released/{}/holdfast", self.commit))
+    pub fn binary() -> PathBuf {
+        super::tool(&format!("released/{COMMIT}/holdfast"))
     }
 }

@@ -1,4 +1,4 @@
-//! The manual's `helm upgrade` and `helm rollback`, from the chart and the image of each release,
+//! The manual's `helm upgrade` and `helm rollback`, from the chart and the image of the last release,
 //! on real kubelets. TCP and UDP of both IP families pass through Egresses and floating IPs all the
 //! time, and every timeout has its default.
 
@@ -14,7 +14,8 @@ use holdfast_e2e::cluster::workloads::{pod, set_of};
 use holdfast_e2e::lab::host::ip;
 use holdfast_e2e::lan::{self, Fixture, Suite};
 use holdfast_e2e::manual::{Page, Terminal};
-use holdfast_e2e::tools::{HELMS, Release, tool};
+use holdfast_e2e::tools::last_release::{self, CLUSTER_VERSION};
+use holdfast_e2e::tools::{HELMS, tool};
 use holdfast_statemachine::rules::NEWEST;
 use holdfast_test_support::{ROOT, eventually};
 use serde_json::{Value, json};
@@ -28,116 +29,37 @@ const EGRESS_BLOCK: u8 = 202;
 
 fn main() -> ExitCode {
     lan::main_serially(vec![
-        // `cargo xtask ci --full --release` runs those of the releases before the last two.
-        Suite::new::<Site>("chart-first", &[case!(async the_first_release_with_ipam)]).ignored(),
         Suite::new::<Site>(
-            "chart-pod-network",
-            &[case!(async the_first_release_in_the_pod_network)],
-        )
-        .ignored(),
-        Suite::new::<Site>(
-            "chart-second",
-            &[case!(async the_second_release_on_local_storage_with_helm_4)],
-        )
-        .ignored(),
-        Suite::new::<Site>(
-            "chart-third",
-            &[case!(async the_third_release_on_local_storage)],
-        )
-        .ignored(),
-        Suite::new::<Site>(
-            "chart-fourth",
-            &[case!(async the_fourth_release_on_local_storage)],
-        )
-        .ignored(),
-        Suite::new::<Site>(
-            "chart-fifth",
-            &[case!(async the_fifth_release_on_local_storage)],
+            "chart-local",
+            &[case!(async the_last_release_on_local_storage)],
         ),
         Suite::new::<Site>(
-            "chart-last",
-            &[case!(async the_last_release_on_local_storage)],
+            "chart-pod-network",
+            &[case!(async the_last_release_in_the_pod_network_with_helm_4)],
         ),
     ])
 }
 
-async fn the_first_release_with_ipam(site: &Site) {
-    site.cluster.add_storage_class();
-    site.install(Release::FIRST, &format!("--set hostNetwork=true {NETWORK}"));
-    site.upgrade_and_roll_back(Release::FIRST).await;
-}
-
-async fn the_first_release_in_the_pod_network(site: &Site) {
-    site.cluster.add_storage_class();
-    site.install(Release::FIRST, "--set agent.ipam=false");
-    site.upgrade_and_roll_back(Release::FIRST).await;
-}
-
-async fn the_second_release_on_local_storage_with_helm_4(site: &mut Site) {
+async fn the_last_release_in_the_pod_network_with_helm_4(site: &mut Site) {
     site.helm = HELMS[1];
-    site.install(
-        Release::SECOND,
-        &format!("--set storage.local.enabled=true {NETWORK}"),
-    );
-    site.upgrade_and_roll_back(Release::SECOND).await;
-
-    // These kubelets keep that release's volumes in memory.
-    let count_warnings = || {
-        site.shell("holdfast status --kubernetes")
-            .matches("data is on tmpfs")
-            .count()
-    };
-    assert_eq!(count_warnings(), 3);
-    site.shell(documented("Move local storage out of the kubelet"));
-    assert_eq!(count_warnings(), 2);
-    site.cluster
-        .on(3, "test -f /var/lib/holdfast/identity")
-        .expect(0);
-}
-
-async fn the_third_release_on_local_storage(site: &Site) {
-    site.install(
-        Release::THIRD,
-        &format!("--set storage.local.enabled=true {NETWORK}"),
-    );
-    site.upgrade_and_roll_back(Release::THIRD).await;
-}
-
-async fn the_fourth_release_on_local_storage(site: &Site) {
-    site.install(
-        Release::FOURTH,
-        &format!("--set storage.local.enabled=true {NETWORK}"),
-    );
-    site.upgrade_and_roll_back(Release::FOURTH).await;
-}
-
-async fn the_fifth_release_on_local_storage(site: &Site) {
-    site.install(
-        Release::FIFTH,
-        &format!("--set storage.local.enabled=true {NETWORK}"),
-    );
-    site.upgrade_and_roll_back(Release::FIFTH).await;
+    site.cluster.add_storage_class();
+    site.install("--set agent.ipam=false");
+    site.upgrade_and_roll_back().await;
 }
 
 /// Failure mode: "Holdfast is upgraded".
 async fn the_last_release_on_local_storage(site: &Site) {
-    site.install(
-        Release::LAST,
-        &format!("--set storage.local.enabled=true {NETWORK}"),
-    );
-    site.upgrade_and_roll_back(Release::LAST).await;
+    site.install(&format!("--set storage.local.enabled=true {NETWORK}"));
+    site.upgrade_and_roll_back().await;
 
     let mut terminal = Terminal::new(&site.cluster, ROOT.as_ref());
     terminal.follow(&Page::read("docs/operations/upgrade.md").section("Verify"));
     terminal.finish();
 }
 
-/// The first `bash` block under a heading of the pages on upgrades.
+/// The first `bash` block under a heading of the page on upgrades.
 fn documented(heading: &str) -> &'static str {
-    let text = concat!(
-        include_str!("../../../docs/operations/upgrade.md"),
-        include_str!("../../../docs/reference/older-releases.md"),
-    );
+    let text = include_str!("../../../docs/operations/upgrade.md");
     let section = text.split_once(&format!("# {heading}\n")).expect(heading).1;
     section
         .split_once("```bash\n")
@@ -178,10 +100,10 @@ impl Site {
         self.cluster.shell(Path::new(ROOT), &script).expect(0).out
     }
 
-    /// Installs a release as its own manual says, and applies the example manifests.
-    fn install(&self, release: Release, values: &str) {
+    /// Installs the last release as its own manual says, and applies the example manifests.
+    fn install(&self, values: &str) {
         let [image, deploy] =
-            ["holdfast.tar", "deploy"].map(|name| release.binary().with_file_name(name));
+            ["holdfast.tar", "deploy"].map(|name| last_release::binary().with_file_name(name));
         std::fs::copy(image, self.cluster.directory.join("images/released.tar")).expect("copies");
         for node in NODES {
             self.cluster
@@ -192,9 +114,6 @@ impl Site {
                 .expect(0);
         }
         let deploy = deploy.display();
-        if release.version == Release::FIRST.version {
-            self.shell(&format!("kubectl apply --server-side -k '{deploy}/crds'"));
-        }
         self.shell(&format!(
             "helm install holdfast '{deploy}/chart' -n holdfast --create-namespace --wait \
                  --set agent.enabled=true,agent.egressGateway=true {values}
@@ -273,20 +192,15 @@ impl Site {
         pods.into_iter().flat_map(with_egress_ips).collect()
     }
 
-    async fn upgrade_and_roll_back(&self, release: Release) {
+    async fn upgrade_and_roll_back(&self) {
         let pods = self.cluster.example_ips().await;
         let egress_pods = self.start_egress_pods().await;
-        // Floating IPs came with cluster version 5.
-        let floating_pods = if release.version >= 5 {
-            self.start_floating_pods().await
-        } else {
-            Vec::new()
-        };
+        let floating_pods = self.start_floating_pods().await;
 
         for (heading, version, cluster_version) in [
-            ("Upgrade with Helm", VERSION, release.version),
-            ("Roll back", release.tag, release.version),
-            ("Upgrade with Helm", VERSION, release.version),
+            ("Upgrade with Helm", VERSION, CLUSTER_VERSION),
+            ("Roll back", last_release::TAG, CLUSTER_VERSION),
+            ("Upgrade with Helm", VERSION, CLUSTER_VERSION),
             ("End the rollback window", VERSION, NEWEST),
         ] {
             let mut traffic = Traffic::start(&self.cluster, &pods, [10, 88, 200, 10].into());
@@ -317,10 +231,9 @@ impl Site {
         let images = self.shell(&format!(
             "{pods} -o jsonpath='{{.items[*].spec.containers[0].image}}'"
         ));
-        // Earlier charts have the short name.
         assert_eq!(
-            images.replace("docker.io/library/", ""),
-            vec![format!("holdfast:{version}"); 6].join(" ")
+            images,
+            vec![format!("docker.io/library/holdfast:{version}"); 6].join(" ")
         );
         // Helm 3 does not wait for the last agent.
         self.shell("kubectl -n holdfast rollout status daemonset/holdfast-agent --timeout 2m");

@@ -1,7 +1,6 @@
 //! `cargo xtask matrix`: the steps of the full run as the jobs of a workflow.
 
 use anyhow::Result;
-use clap::Args;
 use serde::Serialize;
 use xshell::Shell;
 
@@ -9,13 +8,6 @@ use super::changes::Inputs;
 use super::steps::{self, Scope, Step};
 use crate::seed;
 use crate::tiers::{REGISTRY, SIMULATION};
-
-#[derive(Args)]
-pub struct Matrix {
-    /// List the steps of `ci --full --release`
-    #[arg(long)]
-    release: bool,
-}
 
 /// The inputs of `.github/workflows/xtask.yaml`.
 #[derive(Serialize)]
@@ -30,36 +22,23 @@ pub struct Job {
     pub cargo_cache: &'static str,
 }
 
-impl Matrix {
-    /// Prints the step outputs `seed` and `jobs`, in the format of `GITHUB_OUTPUT`.
-    pub fn run(&self, sh: &Shell) -> Result<()> {
-        let seed = seed::read_requested(sh)?.unwrap_or_else(seed::generate);
-        let scope = if self.release {
-            Scope::Release
-        } else {
-            Scope::Full
-        };
+/// Prints the step outputs `seed` and `jobs`, in the format of `GITHUB_OUTPUT`.
+pub fn print_matrix(sh: &Shell) -> Result<()> {
+    let seed = seed::read_requested(sh)?.unwrap_or_else(seed::generate);
 
-        println!("seed={seed}");
-        println!("jobs={}", serde_json::to_string(&list_jobs(scope))?);
-        Ok(())
-    }
+    println!("seed={seed}");
+    println!("jobs={}", serde_json::to_string(&list_jobs())?);
+    Ok(())
 }
 
-pub fn list_jobs(scope: Scope) -> Vec<Job> {
-    let flags = if scope == Scope::Release {
-        "--full --release"
-    } else {
-        "--full"
-    };
-
+pub fn list_jobs() -> Vec<Job> {
     // Each job has a machine of its own, so none can prepare anything for another.
-    let steps = steps::list(scope);
+    let steps = steps::list(Scope::Full);
     let checks = steps.iter().filter(|step| !step.only_prepares);
     checks
         .map(|step| Job {
             name: name_job(&step.name),
-            task: format!("ci {flags} --step '{}'", step.name),
+            task: format!("ci --full --step '{}'", step.name),
             cargo_cache: choose_cargo_cache(step),
         })
         .collect()

@@ -25,7 +25,7 @@ use clap::Args;
 use xshell::Shell;
 
 use self::changes::Tree;
-pub use self::matrix::Matrix;
+pub use self::matrix::print_matrix;
 use self::progress::{Pass, Progress};
 use self::steps::{Scope, Step};
 use self::times::{Stopwatch, Table};
@@ -41,9 +41,6 @@ pub struct Ci {
     /// or was interrupted
     #[arg(long)]
     full: bool,
-    /// Then also upgrade from the releases before the last two, as a release must
-    #[arg(long, requires = "full", conflicts_with = "since")]
-    release: bool,
     /// Skip the steps that no difference between this commit and the working tree can affect
     #[arg(long, value_name = "COMMIT")]
     since: Option<String>,
@@ -98,13 +95,7 @@ impl Ci {
     }
 
     fn choose_scope(&self) -> Scope {
-        if self.release {
-            Scope::Release
-        } else if self.full {
-            Scope::Full
-        } else {
-            Scope::Main
-        }
+        if self.full { Scope::Full } else { Scope::Main }
     }
 
     fn open_progress(

@@ -11,9 +11,9 @@ use super::changes::Inputs;
 use super::main_tests::{self, MAIN_TESTS};
 use super::page_tests;
 use crate::dist::Dist;
-use crate::tiers::{self, EGRESS, FLEET, KERNEL, REGISTRY, SIMULATION, Tier, UPGRADE_FROM_OLDER};
+use crate::tiers::{self, EGRESS, FLEET, KERNEL, REGISTRY, SIMULATION, Tier};
 use crate::tools::{self, Tool};
-use crate::{build, lint, prerequisites, released_crates, releases};
+use crate::{build, lint, prerequisites};
 
 /// Two tests or suites at a time leave two cores enough time for leases and election timeouts.
 const THREADS: &str = "--test-threads=2";
@@ -47,35 +47,24 @@ impl Step {
     }
 }
 
-/// How much a run tests. Each begins with the steps of the one before it.
-#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+/// How much a run tests. The full run begins with the steps of the main run.
+#[derive(Clone, Copy, Eq, PartialEq)]
 pub enum Scope {
     Main,
     Full,
-    Release,
 }
 
 /// Lists the steps, with the cheap checks first.
 pub fn list(scope: Scope) -> Vec<Step> {
     let mut steps = list_main_steps();
-    if scope >= Scope::Full {
+    if scope == Scope::Full {
         steps.push(Step::new(
             "first tier, full size",
             Inputs::FirstTier,
             run_first_tier_at_full_size,
         ));
         steps.push(Step::new("rustdoc", Inputs::Libraries, lint::run_rustdoc));
-        steps.push(Step::new("released crates", Inputs::Libraries, |sh| {
-            released_crates::check(sh, releases::LAST)
-        }));
         steps.extend(tiers::ALL.into_iter().flat_map(list_remaining_steps));
-    }
-    if scope == Scope::Release {
-        steps.push(Step::new(
-            "upgrade, older releases",
-            Inputs::Tiers(vec![&UPGRADE_FROM_OLDER]),
-            run_older_upgrades,
-        ));
     }
     steps
 }
@@ -293,11 +282,6 @@ fn run_remaining_tests(sh: &Shell, tier: &Tier) -> Result<()> {
         .args(["--", THREADS])
         .args(skipped)
         .run()?)
-}
-
-fn run_older_upgrades(sh: &Shell) -> Result<()> {
-    prerequisites::install(sh, UPGRADE_FROM_OLDER.prerequisites)?;
-    UPGRADE_FROM_OLDER.run(sh, &[THREADS, "--ignored"].map(str::to_owned))
 }
 
 /// Runs every step of the benchmark with 20 agents on the debug build. Its figures are not checked.

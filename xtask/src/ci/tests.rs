@@ -11,7 +11,6 @@ use super::changes::Inputs;
 use super::main_tests::MAIN_TESTS;
 use super::*;
 use crate::tiers::{self, APISERVER, EGRESS, FAULTS};
-use crate::tools::Tool;
 use crate::{Task, Xtask, open_checkout};
 
 #[test]
@@ -66,60 +65,34 @@ fn every_test_is_in_the_first_tier_or_in_a_step_of_the_full_run() {
 }
 
 #[test]
-fn only_the_run_of_a_release_builds_the_releases_before_the_last_two() {
-    let count_steps_with_older_releases = |ci: Ci| {
-        let steps = steps::list(ci.choose_scope());
-        let tiers = steps.iter().flat_map(|step| match &step.inputs {
-            Inputs::Tiers(tiers) => tiers.as_slice(),
-            _ => &[],
-        });
-        tiers
-            .flat_map(|tier| tier.tools)
-            .filter(|tool| matches!(tool, Tool::OlderReleases))
-            .count()
-    };
-
-    assert_eq!(count_steps_with_older_releases(FULL), 0);
-    assert_eq!(
-        count_steps_with_older_releases(Ci {
-            release: true,
-            ..FULL
-        }),
-        1
-    );
-}
-
-#[test]
 fn the_jobs_of_the_matrix_run_every_step_that_checks_something() {
     let sh = open_checkout().unwrap();
 
-    for scope in [Scope::Full, Scope::Release] {
-        let mut left: Vec<String> = steps::list(scope)
-            .into_iter()
-            .map(|step| step.name)
-            .collect();
-        for job in matrix::list_jobs(scope) {
-            let words = cmd!(sh, "xargs -n 1 printf '%s\\n'")
-                .stdin(&job.task)
-                .read()
-                .unwrap();
-            let xtask = Xtask::try_parse_from(["xtask"].into_iter().chain(words.lines())).unwrap();
-            let Some(Task::Ci(ci)) = xtask.task else {
-                panic!("{} is another task", job.task);
-            };
+    let mut left: Vec<String> = steps::list(Scope::Full)
+        .into_iter()
+        .map(|step| step.name)
+        .collect();
+    for job in matrix::list_jobs() {
+        let words = cmd!(sh, "xargs -n 1 printf '%s\\n'")
+            .stdin(&job.task)
+            .read()
+            .unwrap();
+        let xtask = Xtask::try_parse_from(["xtask"].into_iter().chain(words.lines())).unwrap();
+        let Some(Task::Ci(ci)) = xtask.task else {
+            panic!("{} is another task", job.task);
+        };
 
-            let steps = steps::list(ci.choose_scope());
-            let selected = &ci.select_steps(&steps).unwrap()[0];
-            left.retain(|name| *name != selected.name);
-        }
-
-        assert_eq!(left, ["build", "packages and tools", "build system tests"]);
+        let steps = steps::list(ci.choose_scope());
+        let selected = &ci.select_steps(&steps).unwrap()[0];
+        left.retain(|name| *name != selected.name);
     }
+
+    assert_eq!(left, ["build", "packages and tools", "build system tests"]);
 }
 
 #[test]
 fn each_job_has_a_name_for_its_cache_and_its_logs_and_few_have_a_cargo_cache() {
-    let jobs = matrix::list_jobs(Scope::Release);
+    let jobs = matrix::list_jobs();
 
     let mut names = BTreeSet::new();
     for job in &jobs {
@@ -217,7 +190,7 @@ fn a_file_affects_the_tiers_that_use_it() {
 #[test]
 fn a_page_or_a_test_repeats_only_the_steps_that_read_it() {
     let sh = open_checkout().unwrap();
-    let steps = steps::list(Scope::Release);
+    let steps = steps::list(Scope::Full);
 
     for (file, expected) in [
         ("docs/concepts.md", "quick lints; pages"),
@@ -324,7 +297,6 @@ impl Repository {
 
 const FULL: Ci = Ci {
     full: true,
-    release: false,
     since: None,
     restart: false,
     step: None,

@@ -8,7 +8,8 @@
 //! | `answers.json` | what the release itself printed after a start on these data directories |
 //!
 //! The three logs end at different entries. One replica has missed all workloads, and the leader has
-//! an entry that no other has.
+//! an entry that no other has. The ledgers of 0.1.0, 0.3.0 and 0.5.0 are held at their cluster
+//! versions, and floating IPs came with 0.5.0.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -28,7 +29,7 @@ use super::wait::until;
 use super::{Lab, floating};
 use crate::harness::{self, Kind, name_of, namespace_of, range};
 
-/// The network namespace of `db-0`, which has floating IPs if the release does.
+/// The network namespace of `db-0`, which has floating IPs.
 pub const FLOATING_POD: Host = Host::Pod(2, 'b');
 /// The Node of `kv-0`, which has its IP from the agent.
 pub const IPAM_NODE: u8 = 3;
@@ -91,15 +92,6 @@ impl Recording {
     pub fn write(&self, lab: &mut Lab) {
         fs::create_dir_all(&self.0).expect("a directory");
         lab.heal();
-        let read_rules = || lab.replicas.items("status")[0]["rules"].take();
-        let rules = until("the cluster version is raised", read_rules, |rules| {
-            rules["inForce"] == rules["known"]
-        });
-        let version = rules["known"].as_u64().expect("a number");
-        if version < 6 && version % 2 == 1 {
-            lab.replicas
-                .holdfast(&format!("settings set --rules-hold {version}"));
-        }
         // The answers must stay the same, however many years later they are compared.
         lab.replicas.holdfast("settings set --history-age 36500d");
 
@@ -111,11 +103,9 @@ impl Recording {
         lab.main_egress_on(1);
         lab.objects.expect_assigned("main", 1);
         start_ipam_pod(lab);
-        if version >= 5 {
-            floating::create_set(lab);
-            floating::start_ordinal(lab, FLOATING_POD);
-            floating::expect_working(lab, FLOATING_POD);
-        }
+        floating::create_set(lab);
+        floating::start_ordinal(lab, FLOATING_POD);
+        floating::expect_working(lab, FLOATING_POD);
         lab.replicas.holdfast("grant vm-1 --pool kv");
         // The status writer and the checkpoints follow within this time.
         lab.agent(IPAM_NODE).expect_renewals(10);

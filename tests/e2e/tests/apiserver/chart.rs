@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use holdfast_e2e::control_plane::{ControlPlane, new_control_plane};
-use holdfast_e2e::tools::{HELMS, Release, tool};
+use holdfast_e2e::tools::{HELMS, last_release, tool};
 use holdfast_test_support::{ROOT, Ran};
 
 /// `helm package deploy/chart` at release 0.1.0.
@@ -213,7 +213,7 @@ fn an_upgrade_from_the_first_release_upgrades_only_our_outdated_crds(operator: &
     ));
     operator.refuses(UPGRADE, "image is holdfast:0.1.0, but this chart needs");
     operator.refuses(
-        &format!("{UPGRADE} --set image=holdfast:{}", Release::LAST.tag),
+        &format!("{UPGRADE} --set image=holdfast:{}", last_release::TAG),
         "but this chart needs",
     );
     operator.run(&format!("{UPGRADE} --set image=holdfast:next"));

@@ -1,4 +1,4 @@
-//! Replicas of two builds in one Raft cluster: this build with each release, and with the next one.
+//! Replicas of two builds in one Raft cluster: this build with the last release, and with the next one.
 //!
 //! The next build is this source with the feature `next-rules`, which adds a cluster version.
 //! `statemachine/src/next_rules.rs` has what only it knows, and `statemachine/src/rules.rs` has the

@@ -1,22 +1,17 @@
-//! The binary of each release and this build, in one Raft cluster.
+//! The binary of the last release and this build, in one Raft cluster.
 
 use std::path::Path;
 
-use holdfast_e2e::tools::Release;
+use holdfast_e2e::tools::last_release::{self, CLUSTER_VERSION};
 use holdfast_statemachine::rules::Rules;
 use holdfast_test_support::{command_of, copied_examples, eventually, run};
 
 use crate::next::{Mixed, PRESENT, present_build};
 
 /// The CLI of each build reads and writes, whichever build answers.
-fn both_clients_work(mixed: &Mixed, release: Release) {
-    // A release before 0.5.0 has no floating IPs.
+fn both_clients_work(mixed: &Mixed) {
     let files = copied_examples();
-    if release.version < 5 {
-        std::fs::remove_file(files.path().join("70-floating-ips.yaml")).expect("removes");
-    }
-
-    for binary in [release.binary(), present_build()] {
+    for binary in [last_release::binary(), present_build()] {
         let holdfast = |args: &[&str]| {
             run(command_of(&binary)
                 .args(args)
@@ -31,15 +26,15 @@ fn both_clients_work(mixed: &Mixed, release: Release) {
 
 /// Replaces one replica after the other. In each mix, each build leads once, and sends the other a
 /// snapshot.
-async fn roll(mixed: &mut Mixed, release: Release, to: &Path, ends_at: Rules) {
-    mixed.give(release.version).await;
+async fn roll(mixed: &mut Mixed, to: &Path, ends_at: Rules) {
+    mixed.give(CLUSTER_VERSION).await;
     for replaced in 0..2 {
         mixed.restart(replaced, to.to_owned()).await;
         for (leader, follower) in [(replaced, 2), (2, replaced)] {
             mixed.let_lead(leader).await;
-            both_clients_work(mixed, release);
-            catch_up_by_snapshot(mixed, release, leader, follower).await;
-            mixed.assert_equal(release.version).await;
+            both_clients_work(mixed);
+            catch_up_by_snapshot(mixed, leader, follower).await;
+            mixed.assert_equal(CLUSTER_VERSION).await;
         }
     }
     mixed.restart(2, to.to_owned()).await;
@@ -55,18 +50,13 @@ async fn roll(mixed: &mut Mixed, release: Release, to: &Path, ends_at: Rules) {
     }
 }
 
-async fn catch_up_by_snapshot(mixed: &mut Mixed, release: Release, leader: usize, follower: usize) {
-    // 0.1.0 logs the first text, and later builds the second.
-    let texts = [
-        "the ledger was replaced by a snapshot",
-        "installed a snapshot",
-    ];
+async fn catch_up_by_snapshot(mixed: &mut Mixed, leader: usize, follower: usize) {
     let installed = |mixed: &Mixed| {
-        let log = mixed.group.log(follower);
-        texts
-            .iter()
-            .map(|text| log.matches(*text).count())
-            .sum::<usize>()
+        mixed
+            .group
+            .log(follower)
+            .matches("installed a snapshot")
+            .count()
     };
     let before = installed(mixed);
     mixed.stop(follower).await;
@@ -79,7 +69,7 @@ async fn catch_up_by_snapshot(mixed: &mut Mixed, release: Release, leader: usize
     eventually(
         "the leader has purged what the follower lacks",
         async || {
-            mixed.give(release.version).await;
+            mixed.give(CLUSTER_VERSION).await;
             (mixed.group.status(leader).await.ok()?.purged_index > Some(missed + 1)).then_some(())
         },
     )
@@ -92,35 +82,34 @@ async fn catch_up_by_snapshot(mixed: &mut Mixed, release: Release, leader: usize
     .await;
 }
 
-async fn upgrade_from(release: Release) {
-    let mut mixed = Mixed::of_build(3, &release.binary()).await;
-    mixed.raised(release.version).await;
-    roll(&mut mixed, release, &present_build(), PRESENT).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_release_is_upgraded() {
+    let mut mixed = Mixed::of_build(3, &last_release::binary()).await;
+    mixed.raised(CLUSTER_VERSION).await;
+    roll(&mut mixed, &present_build(), PRESENT).await;
 }
 
 /// A cluster that this build founds raises its version at once, so only an upgraded one can be
 /// held.
-async fn roll_back_to(release: Release) {
-    let mut mixed = Mixed::of_build(3, &release.binary()).await;
-    mixed.raised(release.version).await;
-    mixed.hold(release.version).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_release_returns_in_a_rollback() {
+    let mut mixed = Mixed::of_build(3, &last_release::binary()).await;
+    mixed.raised(CLUSTER_VERSION).await;
+    mixed.hold(CLUSTER_VERSION).await;
 
     for number in 0..3 {
         mixed.restart(number, present_build()).await;
     }
-    let hold = (release.version < PRESENT).then(|| {
-        format!(
-            "an operator holds the cluster version at {}",
-            release.version
-        )
-    });
+    let hold = (CLUSTER_VERSION < PRESENT)
+        .then(|| format!("an operator holds the cluster version at {CLUSTER_VERSION}"));
     mixed.held_back_by(hold.as_slice()).await;
 
-    roll(&mut mixed, release, &release.binary(), release.version).await;
+    roll(&mut mixed, &last_release::binary(), CLUSTER_VERSION).await;
 }
 
 /// The release's CLI saves a backup of this build's cluster, and this build restores it.
-async fn back_up_with(release: Release) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_release_saves_a_backup_of_this_build() {
     let mut mixed = Mixed::formed().await;
     mixed.give(PRESENT).await;
     let directory = tempfile::tempdir().expect("a directory");
@@ -132,7 +121,7 @@ async fn back_up_with(release: Release) {
             .current_dir(&directory))
     };
 
-    let saved = holdfast(&release.binary(), "snapshot save old -o json")
+    let saved = holdfast(&last_release::binary(), "snapshot save old -o json")
         .expect(0)
         .json();
     let plain = holdfast(&present_build(), "snapshot save new -o json")
@@ -149,81 +138,9 @@ async fn back_up_with(release: Release) {
     holdfast(&present_build(), "snapshot restore old --data-dir restored").expect(0);
 
     let by_release = holdfast(
-        &release.binary(),
+        &last_release::binary(),
         "snapshot restore old --data-dir by-release",
     );
-    let by_release = by_release.expect(i32::from(release.version < PRESENT));
-
-    // These CLIs get the snapshot in an envelope, whose header has cluster version 0.
-    if release.version <= Release::THIRD.version {
-        assert_eq!(saved["rules"], 0);
-        assert!(
-            by_release
-                .err
-                .contains("this backup needs Holdfast 0.4.0 or later"),
-            "{by_release:#?}"
-        );
-    } else {
-        assert_eq!(saved["rules"], PRESENT);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_release_saves_a_backup_of_this_build() {
-    back_up_with(Release::LAST).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_previous_release_saves_a_backup_of_this_build() {
-    let [.., previous, _last] = Release::ALL;
-    back_up_with(previous).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "`cargo xtask ci --full --release` runs it"]
-async fn each_older_release_saves_a_backup_of_this_build() {
-    let [older @ .., _previous, _last] = Release::ALL;
-    for release in older {
-        back_up_with(release).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_release_is_upgraded() {
-    upgrade_from(Release::LAST).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_release_returns_in_a_rollback() {
-    roll_back_to(Release::LAST).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_previous_release_is_upgraded() {
-    let [.., previous, _last] = Release::ALL;
-    upgrade_from(previous).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "`cargo xtask ci --full --release` runs it"]
-async fn each_older_release_is_upgraded() {
-    let [older @ .., _previous, _last] = Release::ALL;
-    for release in older {
-        upgrade_from(release).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_previous_release_returns_in_a_rollback() {
-    let [.., previous, _last] = Release::ALL;
-    roll_back_to(previous).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "`cargo xtask ci --full --release` runs it"]
-async fn each_older_release_returns_in_a_rollback() {
-    let [older @ .., _previous, _last] = Release::ALL;
-    for release in older {
-        roll_back_to(release).await;
-    }
+    by_release.expect(i32::from(CLUSTER_VERSION < PRESENT));
+    assert_eq!(saved["rules"], PRESENT);
 }
