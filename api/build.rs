@@ -7,29 +7,6 @@ use std::{env, fs};
 
 use protox::prost::Message;
 
-/// The messages that may gain fields. Every new message belongs here.
-const EXTENSIBLE: &[&str] = &[
-    "raft.v1.Vitals",
-    "v1.AgentMessage",
-    "v1.ExtendedCommand",
-    "v1.ExtendedDryRunRequest",
-    "v1.ExtendedProposeRequest",
-    "v1.FloatingIpStatus",
-    "v1.FloatingMappings",
-    "v1.FloatingWarning",
-    "v1.LeaderMessage",
-    "v1.ListFloatingIpsRequest",
-    "v1.ListFloatingIpsResponse",
-    "v1.OrderExtension",
-    "v1.PeerRanges",
-    "v1.PodRanges",
-    "v1.PutFloatingPod",
-    "v1.ReportExtension",
-    "v1.ScopedFaults",
-    "v1.StatusDetailsRequest",
-    "v1.StatusDetailsResponse",
-];
-
 fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new("proto");
     println!("cargo::rerun-if-changed=proto");
@@ -46,14 +23,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     config.skip_debug([".holdfast.v1.BgpConfig.Peer"]);
     // Ordered maps give equal messages equal bytes. `Bytes` lets log entries and snapshots pass
     // without a copy.
-    let builder = tonic_prost_build::configure()
+    tonic_prost_build::configure()
         .btree_map(".holdfast")
-        .bytes(".holdfast.raft.v1");
-    EXTENSIBLE
-        .iter()
-        .fold(builder, |builder, message| {
-            builder.type_attribute(format!(".holdfast.{message}"), "#[non_exhaustive]")
-        })
+        .bytes(".holdfast.raft.v1")
         .include_file("packages.rs")
         .compile_fds_with_config(set, config)?;
     Ok(())

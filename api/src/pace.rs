@@ -46,12 +46,6 @@ impl Pace {
         self.record_order(order, now, rand::random());
     }
 
-    #[doc(hidden)]
-    #[deprecated = "use `handle_order`"]
-    pub fn hear(&mut self, order: &v1::NodeOrder, now: Instant) {
-        self.handle_order(order, now);
-    }
-
     /// As [`Pace::handle_order`], with `jitter` from 0 to 1 in place of a random number.
     pub fn record_order(&mut self, order: &v1::NodeOrder, now: Instant, jitter: f64) {
         self.last_order_at = now;

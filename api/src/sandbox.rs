@@ -7,8 +7,7 @@
 /// The beginning of the refusal of an agent whose Node name has the sandboxes of another machine.
 pub const NODE_NAME_TAKEN: &str = "another machine has Pods under the Node name";
 
-/// It has only characters of a container ID, so that an agent of an older release can still end the
-/// attachment.
+/// It has only characters of a container ID. The ledger and the agents' journals store it.
 const READDED_INFIX: &str = ".again-";
 
 /// A new name for a container in [`SandboxId`](crate::v1::SandboxId).

@@ -11,9 +11,7 @@ use holdfast_api::host::{EndpointUrl, HostPort};
 use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
 use holdfast_api::{Access, Client};
 use holdfast_k8s_translate::duration;
-use holdfast_node::{
-    Check, FloatingOptions, GatewayOptions, Installation, Options, Replicas, Task,
-};
+use holdfast_node::{Check, GatewayOptions, Installation, Options, Replicas, Task};
 use holdfast_server::logging::{self, Format};
 use holdfast_server::serve::Signals;
 use holdfast_statemachine::address;
@@ -302,13 +300,6 @@ struct GatewayArgs {
 }
 
 impl GatewayArgs {
-    fn build_floating_options(&self) -> FloatingOptions {
-        let mut options = FloatingOptions::default();
-        options.has_long_lease = self.floating_lease == "long";
-        options.has_long_restart_lease = self.restart_lease.is_none();
-        options
-    }
-
     fn into_options(self) -> Option<GatewayOptions> {
         self.egress_gateway.then_some(GatewayOptions {
             is_cilium_mode: self.egress_cilium,
@@ -320,6 +311,8 @@ impl GatewayArgs {
             asks_witnesses: self.lease_without_quorum == "witnesses",
             keeps_source_ports: self.source_ports == "keep",
             restart_lease: self.restart_lease.unwrap_or(DEFAULT_RESTART_LEASE),
+            has_long_lease: self.floating_lease == "long",
+            has_long_restart_lease: self.restart_lease.is_none(),
             tunnel_port: self.tunnel_port,
             tunnel_vni: self.tunnel_vni,
             mark_mask: self.mark_mask,
@@ -478,7 +471,6 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         gateway: may_remove_gateway.then(|| args.run_dir.clone()),
     });
 
-    let floating = args.gateway.build_floating_options();
     let options = Options {
         node,
         replicas: Replicas {
@@ -498,7 +490,7 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         let signal = signals.next().await;
         info!(signal, "stopping");
     };
-    holdfast_node::run_with_floating_options(options, floating, Box::pin(stop)).await?;
+    holdfast_node::run(options, Box::pin(stop)).await?;
 
     if let Some(removal) = removal {
         removal.clean_up_if_unwanted().await?;

@@ -331,9 +331,7 @@ impl Term {
                 && let Some(states) = unpublished.take()
             {
                 let floating = coordinator.list_floating_reports();
-                gateway
-                    .view
-                    .publish_with_floating(self.number, states, floating);
+                gateway.view.publish(self.number, states, floating);
             }
             self.caught_up
                 .send_replace(now.checked_sub(turn.lag).unwrap_or(now));

@@ -35,14 +35,3 @@ pub mod session;
 mod watch;
 
 pub use diagnostics::{metrics, report, trace};
-
-// Released paths of what is in the crates of `k8s/`.
-pub use holdfast_k8s_client::cause;
-pub use holdfast_k8s_import as import;
-pub use holdfast_k8s_manifests as manifests;
-pub use holdfast_k8s_objects::problem::{FieldProblem, Place, Problem};
-pub use holdfast_k8s_objects::{self as objects, crds, key, lane, reasons, text};
-pub use holdfast_k8s_preflight as preflight;
-pub use holdfast_k8s_status as status;
-pub use holdfast_k8s_tokens as tokens;
-pub use holdfast_k8s_translate as translate;

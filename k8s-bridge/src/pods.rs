@@ -40,7 +40,6 @@ pub struct PodView {
 
 /// A validated Pod.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ResolvedPod {
     /// Its address request.
     pub request: PodRequest,
@@ -184,12 +183,6 @@ impl PodView {
         pod.spec.node_name.clone()
     }
 
-    /// Validates a Pod of `node` and returns its address request. `pod.uid` is the container
-    /// runtime's, or empty.
-    pub async fn resolve_request(&self, node: &Name, pod: &PodRef) -> Result<PodRequest, Unserved> {
-        Ok(self.resolve_pod(node, pod).await?.request)
-    }
-
     /// The name of the Pod from which a migration's target takes over its VM, and the IPs that it
     /// reports on an interface.
     pub fn find_migration_source(
@@ -216,7 +209,8 @@ impl PodView {
             .find(|(_, addresses)| !addresses.is_empty())
     }
 
-    /// Like [`PodView::resolve_request`], with what lets the Pod get earlier addresses back.
+    /// Validates a Pod of `node`, and returns its address request with what lets it get earlier
+    /// addresses back. `pod.uid` is the container runtime's, or empty.
     pub async fn resolve_pod(&self, node: &Name, pod: &PodRef) -> Result<ResolvedPod, Unserved> {
         let objects = self.objects()?;
         let key = Key::pod(&pod.namespace, &pod.name);
@@ -266,8 +260,7 @@ impl PodView {
                     .join("; "),
             )
         };
-        let wish =
-            translate::pod_request_with_networks(object, namespace, &*objects).map_err(refuse)?;
+        let wish = translate::pod_request(object, namespace, &*objects).map_err(refuse)?;
         if let Some(set) = wish.lacking.as_ref().map(Key::stateful_set) {
             let version = |live: Arc<Live>| (live.uid.clone(), live.generation);
             let seen = objects.cache.get(&set).map(version);
@@ -298,12 +291,6 @@ impl PodView {
             recorded,
             unobserved_networks,
         })
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "use `resolve_request`"]
-    pub async fn wish(&self, node: &Name, pod: &PodRef) -> Result<PodRequest, Unserved> {
-        self.resolve_request(node, pod).await
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::net::{UnixDatagram, UnixListener};
 use tokio::task::JoinSet;
 
 use crate::controller::{Controller, Replicas};
-use crate::egress::{self, ColdStart, FloatingOptions, GatewayOptions};
+use crate::egress::{self, ColdStart, GatewayOptions};
 use crate::files::{self, with_path};
 use crate::health::Health;
 use crate::ipam::add::AddServer;
@@ -73,24 +73,10 @@ pub fn run(
     options: Options,
     stop: Pin<Box<dyn Future<Output = ()>>>,
 ) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
-    run_with_floating_options(options, FloatingOptions::default(), stop)
+    Box::pin(run_until(options, stop))
 }
 
-/// Like [`run`], with options for the gateway's floating IPs.
-#[inline(never)]
-pub fn run_with_floating_options(
-    options: Options,
-    floating: FloatingOptions,
-    stop: Pin<Box<dyn Future<Output = ()>>>,
-) -> Pin<Box<dyn Future<Output = io::Result<()>>>> {
-    Box::pin(run_until(options, floating, stop))
-}
-
-async fn run_until(
-    options: Options,
-    floating: FloatingOptions,
-    stop: impl Future<Output = ()>,
-) -> io::Result<()> {
+async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Result<()> {
     let Options {
         node,
         replicas,
@@ -117,7 +103,7 @@ async fn run_until(
     let cold_start = || ColdStart::open(node.clone(), directory.clone());
 
     if let Some(options) = gateway.take_if(|_| installation.task == Task::Uninstall) {
-        remove_gateway(options, floating, &controller, &run_dir, cold_start()?).await?;
+        remove_gateway(options, &controller, &run_dir, cold_start()?).await?;
     }
     if gateway.is_none() {
         ColdStart::remove_checkpoint(&directory)?;
@@ -166,7 +152,6 @@ async fn run_until(
         };
         egress::run(
             options,
-            floating,
             controller.clone(),
             run_dir,
             cold_start()?,
@@ -200,7 +185,6 @@ async fn run_until(
 /// Stops the gateway without a restart lease, and removes it from the kernel.
 async fn remove_gateway(
     options: GatewayOptions,
-    floating: FloatingOptions,
     controller: &Arc<Controller>,
     run_dir: &Path,
     cold_start: ColdStart,
@@ -208,7 +192,6 @@ async fn remove_gateway(
     let give_up = std::future::ready(Duration::ZERO);
     egress::run(
         options,
-        floating,
         controller.clone(),
         run_dir.to_owned(),
         cold_start,

@@ -26,11 +26,11 @@ mod ipam;
 mod journal;
 mod netlink;
 
-pub use agent::{Options, cleanup, remove_networks, run, run_with_floating_options};
+pub use agent::{Options, cleanup, remove_networks, run};
 pub use controller::Replicas;
+pub use egress::GatewayOptions;
 #[doc(hidden)]
 pub use egress::simulated;
-pub use egress::{FloatingOptions, GatewayOptions};
 pub use ipam::install::{Check, Installation, Task};
 #[doc(hidden)]
 pub use netlink::parse_reply as parse_netlink_reply;

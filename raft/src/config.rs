@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use holdfast_api::connection::Connect;
 
+use holdfast_statemachine::row::AllocationOrder;
+
 use crate::error::Error;
 use crate::storage::data_dir::EphemeralStorage;
 use crate::storage::disk::FreeSpace;
@@ -39,6 +41,13 @@ pub struct NodeConfig {
     /// How long the leader waits, once all members support a newer cluster version, before it
     /// raises the version.
     pub rollback_window: Duration,
+    /// Whether data that belongs to a removed member is moved away, so that the replica starts empty.
+    pub has_self_repair: bool,
+    /// The order of a new ledger. An upgraded or restored one keeps its own.
+    pub allocation_order: Option<AllocationOrder>,
+    /// No cluster is bootstrapped with this replica, for this reason, until
+    /// [`Node::set_bootstrap_objection`](crate::Node::set_bootstrap_objection) withdraws it.
+    pub bootstrap_objection: Option<String>,
     /// How free space is measured.
     pub free_space: FreeSpace,
     /// How the other replicas are reached.
@@ -182,6 +191,9 @@ impl NodeConfig {
             disk_watermark: 256 << 20,
             ephemeral_storage: EphemeralStorage::default(),
             rollback_window: Duration::ZERO,
+            has_self_repair: false,
+            allocation_order: None,
+            bootstrap_objection: None,
             free_space: FreeSpace::default(),
             connect: Connect::default(),
             log_writes: LogWrites::default(),

@@ -57,7 +57,6 @@ pub use fitness::Fitness;
 pub use holdfast_api::connection::{Connect, Connection};
 pub use log::Segment;
 pub use membership::{MemberChange, RepairRound};
-pub use node::StartOptions;
 pub use node::migrate::FirstFormat;
 pub use node::peer_service::PeerService;
 pub use node::restore::{Remains, Summary};

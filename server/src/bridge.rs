@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use holdfast_bridge::ledger::{Gap, Ledger, Outcomes, Unproposed};
 use holdfast_bridge::pods::PodView;
 use holdfast_bridge::report::Report;
-use holdfast_bridge::session::{self, ExtraOptions, Options, Unfit};
+use holdfast_bridge::session::{self, Options, Unfit};
 use holdfast_bridge::trace::Trace;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_tokens::{NodeTokens, Tokens};
@@ -104,10 +104,6 @@ impl Bridge {
     /// Runs whenever this replica is the leader. Returns only if the API server lacks what the mode
     /// requires and the existing allocations were never imported.
     pub async fn run(self, node: Node) -> Unfit {
-        self.run_with(node, ExtraOptions::default()).await
-    }
-
-    pub(crate) async fn run_with(self, node: Node, extra: ExtraOptions) -> Unfit {
         let Bridge {
             threads,
             client,
@@ -121,18 +117,17 @@ impl Bridge {
         threads
             .handle()
             .spawn(api_server_probe::run(node.clone(), client.clone()));
-        if let Some(volume) = extra.volume.clone() {
+        if let Some(volume) = options.volume.clone() {
             threads
                 .handle()
                 .spawn(bootstrap_guard::run(node.clone(), client.clone(), volume));
         }
 
         threads
-            .run(Box::pin(session::run_with(
+            .run(Box::pin(session::run(
                 LocalLedger(node),
                 client,
                 options,
-                extra,
                 report,
                 pods,
             )))

@@ -21,7 +21,7 @@
 
 mod api_server_probe;
 pub mod archive;
-pub mod auth;
+mod auth;
 mod bootstrap_guard;
 pub mod bridge;
 pub mod config;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use holdfast_api::host::HostPort;
-use holdfast_bridge::session::{ExtraOptions, Mode, Unfit};
+use holdfast_bridge::session::{Mode, Unfit};
 use holdfast_listener::bind_tcp;
-use holdfast_raft::{Node, ReadError, StartOptions};
+use holdfast_raft::{Node, ReadError};
 use holdfast_statemachine::command::PutSettings;
 use holdfast_statemachine::row::Settings;
 use holdfast_statemachine::{Action, Command, Source};
@@ -51,13 +51,7 @@ fn run_boxed(flags: Flags) -> BoxFuture<'static, Result<(), Error>> {
 }
 
 async fn run_replica(flags: Flags) -> Result<(), Error> {
-    let flags = flags.fill_from_file()?;
-    let has_self_repair = flags.has_self_repair();
-    let mut extra = ExtraOptions::default();
-    extra.has_read_only_records = !flags.writes_records();
-    extra.ignores_cni_bypass = flags.ignores_cni_bypass();
-    let allocation_order = flags.parse_allocation_order()?;
-    let config = Config::load(flags)?;
+    let mut config = Config::load(flags)?;
     let _traces = start_telemetry(&config)?;
 
     grpc::raise_open_files();
@@ -65,12 +59,20 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     let (listener, metrics) =
         bind_listeners(&config.listen, config.metrics_listen.as_deref()).await?;
 
+    let name = config.node.name.clone();
+    if let Some(options) = &mut config.kubernetes
+        && options.mode == Mode::Standalone
+    {
+        let volume = bootstrap_guard::locate_volume(&name, &config.node.data_dir);
+        options.volume = Some(Arc::new(volume));
+        config.node.bootstrap_objection = Some(bootstrap_guard::UNCHECKED.to_owned());
+    }
+
     let bridge = match config.kubernetes {
         Some(options) => Some(Bridge::find(options, config.gateway).await?),
         None => None,
     };
     let kubernetes = bridge.as_ref().map(Bridge::status);
-    let name = config.node.name.clone();
     let mut node_config = config.node;
 
     let tokens = bridge.as_ref().map(Bridge::tokens);
@@ -88,18 +90,8 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
         warn!(listen = %config.listen, "TLS is off: anyone who can reach this port has full access");
     }
 
-    let mode = kubernetes.as_ref().map(|kubernetes| kubernetes.mode);
-    extra.volume = (mode == Some(Mode::Standalone))
-        .then(|| Arc::new(bootstrap_guard::locate_volume(&name, &node_config.data_dir)));
-
-    let mut options = StartOptions::default();
-    options.has_self_repair = has_self_repair;
-    options.allocation_order = allocation_order.filter(|_| mode != Some(Mode::Antrea));
-    options.bootstrap_objection = extra
-        .volume
-        .as_ref()
-        .map(|_| bootstrap_guard::UNCHECKED.to_owned());
-    let node = Node::start_with(node_config, options)
+    let has_self_repair = node_config.has_self_repair;
+    let node = Node::start(node_config)
         .await
         .map_err(|error| Error::Replica(error.to_string()))?;
     let _watchdog = Watchdog::start(node.clone())?;
@@ -138,7 +130,7 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
         .map(|bridge| (bridge.replica_client(), bridge.status().report));
     let repairing = has_self_repair
         .then(|| tokio::spawn(self_repair::run(node.clone(), repair_client).boxed()));
-    let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge, extra));
+    let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge));
     let seeding = tokio::spawn(seed_when_ready(node.clone(), name, config.seed).boxed());
 
     let ended = wait_for_stop(&node, &mut signals, &mut bridged, &mut serving).await;
@@ -255,9 +247,9 @@ async fn serve_metrics(observed: MetricsServer, listener: Option<TcpListener>) {
 
 /// Runs the bridge, if there is one. It returns only if the API server lacks what its mode needs
 /// and the existing allocations were never imported.
-async fn run_bridge(node: Node, bridge: Option<Bridge>, extra: ExtraOptions) -> Unfit {
+async fn run_bridge(node: Node, bridge: Option<Bridge>) -> Unfit {
     match bridge {
-        Some(bridge) => bridge.run_with(node, extra).await,
+        Some(bridge) => bridge.run(node).await,
         None => std::future::pending().await,
     }
 }

@@ -11,7 +11,6 @@ use crate::holder::PodRef;
 
 /// The kind of an object that names addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum UserKind {
     /// A Service, with the IPs in its status. Below cluster version 5, also with those in its spec.
     Service,
@@ -52,7 +51,6 @@ impl UserKind {
 
 /// An object that names addresses: R25.16.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AddressUser {
     /// Its kind.
     pub kind: UserKind,
@@ -117,7 +115,6 @@ impl fmt::Display for AddressUser {
 
 /// See [`Action::Withhold`](crate::Action::Withhold).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Withhold {
     /// The object.
     pub user: AddressUser,
@@ -137,7 +134,6 @@ impl Withhold {
 
 /// The addresses that an object names: R25.16.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NamedAddresses {
     /// The addresses as declared. There is at least one.
     pub addresses: Vec<IpAddr>,

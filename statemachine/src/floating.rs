@@ -15,7 +15,6 @@ pub const PER_NODE_MAX: usize = 255;
 
 /// See [`Action::Float`](crate::Action::Float).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Float {
     /// The Pod. Its ordinal, if it has one, is of a floating reservation.
     pub pod: PodOwner,
@@ -66,7 +65,6 @@ pub(crate) fn find_of_family(addresses: &[IpAddr], family: Family) -> Option<IpA
 
 /// Where a Pod with floating IPs runs. The key is its UID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FloatingRow {
     /// Its Namespace.
     pub namespace: Name,
@@ -88,7 +86,6 @@ pub struct FloatingRow {
 
 /// A floating IP whose Pod is scheduled.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct FloatingIp<'a> {
     /// The IP.
     pub address: IpAddr,
@@ -106,7 +103,6 @@ pub struct FloatingIp<'a> {
 
 /// Why a Node may not host a floating IP: R29.8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages describe them")]
 pub enum Obstacle {
     #[error("the pool is deleted, or lacks the annotation holdfast.dev/floating: \"true\"")]

@@ -106,12 +106,6 @@ impl FreeSpace {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated = "use `end_cooling`"]
-    pub fn uncool(&mut self, address: IpAddr, since: Millis) {
-        self.end_cooling(address, since);
-    }
-
     /// Makes a free address unavailable to everyone. It counts as held until it is reopened.
     pub fn close(&mut self, address: IpAddr) {
         if self.hold(address) {

@@ -1,7 +1,6 @@
 //! The row kinds, each declared once with its key, table and storage tag.
 //!
-//! [`Key`] and [`Row`] are released and exhaustive, so `row_kinds` must not gain a line.
-//! `raft/FORMATS.md` says where new state goes.
+//! `raft/FORMATS.md` says how to add one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

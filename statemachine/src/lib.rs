@@ -44,23 +44,22 @@ pub mod floating;
 pub mod free_space;
 mod holder;
 mod keys;
-pub mod kinds;
+mod kinds;
 mod layouts;
 pub mod ledger;
 mod mode;
 #[cfg(feature = "next-rules")]
-pub mod next_rules;
+mod next_rules;
 mod object;
 pub mod outcome;
-#[doc(hidden)]
 pub mod owner_kind;
-pub mod packed;
+mod packed;
 mod pool_options;
 pub mod pool_spec;
 pub mod remembered;
 pub mod row;
 pub mod rules;
-pub mod run_set;
+mod run_set;
 pub mod scheduler;
 mod selector_text;
 pub mod session;

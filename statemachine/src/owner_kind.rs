@@ -1,8 +1,4 @@
 //! The kinds of owner that the stored names of reservations and Egresses encode.
-//!
-//! These enums are exhaustive, so that the compiler finds every place that a new kind affects. For
-//! that reason they are hidden from the documentation, and outside the crates' compatibility
-//! promise.
 
 /// No Kubernetes object has a colon in its name.
 pub(crate) const CLAIM_PREFIX: &str = "ipamclaim:";

@@ -14,7 +14,6 @@ const FLOATING_PEER_SOURCE: u8 = 2;
 
 /// What a pool can declare since cluster version 5.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PoolOptions {
     /// Overrides the ledger's allocation order: R28.1.
     pub allocation_order: Option<AllocationOrder>,
@@ -26,7 +25,6 @@ pub struct PoolOptions {
 
 /// The source IP with which a Pod that has a floating IP reaches another Pod's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum PeerSource {
     /// The Pod's own IP, which a NetworkPolicy's `podSelector` matches.
     #[default]

@@ -12,7 +12,6 @@ pub const PER_NAMESPACE_MAX: usize = 20_000;
 
 /// The last static owner that freed an address: R28.4.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RememberedRow {
     /// An ordinal, an Egress, or a Pod under the name of its identity.
     pub owner: Holder,
@@ -40,7 +39,6 @@ impl RememberedRow {
 
 /// A StatefulSet, IPAMClaim or identity whose record names an address that it cannot have: R28.10.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DisplacedRow {
     /// When the ledger forgets it.
     pub until: Millis,
@@ -57,5 +55,4 @@ impl DisplacedRow {
 
 /// Marks a held address that its owner has used, and so waits for in a conflict: R25.18.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ConfirmedRow {}

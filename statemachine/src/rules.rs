@@ -70,11 +70,6 @@ pub fn returns_addresses(in_force: Rules) -> bool {
     in_force >= 4
 }
 
-/// From cluster version 4 on, the addresses that other objects name are withheld: R25.16.
-pub fn withholds_named_addresses(in_force: Rules) -> bool {
-    in_force >= 4
-}
-
 /// From cluster version 3 on, only a Pod's own attachment takes the place of its record as a lost
 /// Pod: R19.14.
 pub fn keeps_pod_lost_until_own_attach(in_force: Rules) -> bool {

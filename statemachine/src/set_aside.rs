@@ -19,7 +19,6 @@ pub const ADDRESSES_MAX: usize = 256;
 
 /// Why an address is set aside: R27.16.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum SetAsideReason {
     /// Its pool has a cool-down, or its owner gave it up.
     CoolDown,
@@ -93,7 +92,6 @@ impl SetAsideReason {
 
 /// One address of an [`Action::SetAside`](crate::Action::SetAside).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SetAside {
     /// The address.
     pub address: IpAddr,
@@ -145,7 +143,6 @@ impl SetAside {
 
 /// The name under which a Pod's addresses outlive it, and for how long: R27.10.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PodIdentity {
     /// The name, within the Pod's Namespace.
     pub name: Name,
@@ -162,7 +159,6 @@ impl PodIdentity {
 
 /// See [`Action::AttachRetained`](crate::Action::AttachRetained).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AttachRetained {
     /// The interface, and the pools of its network.
     pub attach: Attach,
@@ -179,7 +175,6 @@ impl AttachRetained {
 
 /// See [`Action::RetainPod`](crate::Action::RetainPod).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RetainPod {
     /// The Pod. Its `container_id` and `interface` are ignored.
     pub pod: PodRef,
@@ -196,7 +191,6 @@ impl RetainPod {
 
 /// The identity of the Pod that holds an address: R27.10.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct IdentityRow {
     /// The Pod's Namespace.
     pub namespace: Name,

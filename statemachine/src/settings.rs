@@ -31,7 +31,6 @@ impl fmt::Display for Policy {
 
 /// Which of a pool's free addresses an owner gets: R28.1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum AllocationOrder {
     /// The lowest ones.
     #[default]

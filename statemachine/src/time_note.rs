@@ -1,7 +1,7 @@
 //! A leader's note on whether the ledger's time may lag (R1.17 to R1.20).
 //!
-//! [`Action`] and [`Key`](crate::Key) are exhaustive and released. So a note is a command for term 0,
-//! which no entry has, and its row has a key that no object can have.
+//! The log stores a note as a command for term 0, which no entry has. Its row has a key that no
+//! object can have.
 
 use crate::command::RaiseRules;
 use crate::object::StatefulSetId;
@@ -9,7 +9,6 @@ use crate::{Action, Command, Source};
 
 /// What the voters' clocks say about the time of an entry, and of those after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TimeNote {
     /// The real time may be later.
     InDoubt,

@@ -1,5 +1,8 @@
 //! `--dry-run` prints what the real command then does, and changes nothing.
 
+use holdfast_api::v1;
+use holdfast_api::v1::dry_run_request::Call;
+use holdfast_api::v1::ledger_client::LedgerClient;
 use holdfast_test_size::choose_size;
 use holdfast_test_support::{Dev, examples, manifests, requests};
 use proptest::prelude::*;
@@ -253,4 +256,33 @@ async fn writes_go_on_during_a_dry_run_and_neither_sees_the_other() {
     for results in [first, second, third, fourth] {
         assert!(results[0].refusal.is_none(), "{results:?}");
     }
+}
+
+/// `Client` calls `LedgerExtension`, but generated clients call `Ledger`.
+#[tokio::test]
+async fn the_ledger_service_has_a_dry_run_too() {
+    let dev = Dev::start(&examples());
+    let mut client = LedgerClient::connect(format!("http://{}", dev.endpoints[0]))
+        .await
+        .expect("it connects");
+    let calls = ["first", "second"].map(|owner| v1::DryRunRequest {
+        call: Some(Call::Propose(requests::propose([requests::grant(
+            owner,
+            "pods-v4",
+            Some("10.20.0.30"),
+        )]))),
+    });
+
+    let answer = client.dry_run(tonic::codegen::tokio_stream::iter(calls));
+    let mut responses = answer.await.expect("it begins").into_inner();
+    let mut refused = Vec::new();
+    while let Some(response) = responses.message().await.expect("an answer") {
+        refused.extend(
+            response
+                .results
+                .iter()
+                .map(|result| result.refusal.is_some()),
+        );
+    }
+    assert_eq!(refused, [false, true]);
 }

@@ -7,6 +7,7 @@
 //! | `stored.tar.gz` | a data directory, a backup, an archive and an agent's directory | `stored` |
 //! | `answers.json` | what the release's CLI printed about that state | `stored` |
 //! | `envelope.snapshot` | that backup, as the release sent it to the CLI of 0.3.0 | `stored` |
+//! | `large-envelope.snapshot` | the same for a ledger with 800 grants | `stored` |
 //! | `held-at-N/` | the first two files, for older data that the release kept at cluster version N | `stored` |
 //! | `cluster/` | three replicas, four agents and the Kubernetes objects | the Egress tier's `stored` |
 //! | `surface.txt` | the documented names, only of the last release | `surface` |

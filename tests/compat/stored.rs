@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use holdfast_statemachine::snapshot;
 use holdfast_test_support::{
     Process, assert_same_answer, command, eventually, free_addresses, run,
 };
@@ -177,6 +178,31 @@ fn a_backup_in_an_envelope_is_restored() {
         let mut stored = Stored::unpack(&release);
         let data = stored.restore(&[envelope.to_str().expect("text")]);
         stored.assert_whole(&data);
+    }
+}
+
+/// The other envelopes fit into one record.
+#[test]
+fn a_large_envelope_yields_its_snapshot_only_if_it_is_intact() {
+    let recorded = crate::locate_release("1661134").join("large-envelope.snapshot");
+    let bytes = fs::read(&recorded).expect("it is recorded");
+    assert!(bytes.len() > 128 << 10, "it has several records");
+    let info = snapshot::verify(&recorded).expect("it is intact");
+    assert_eq!(info.meta.rules, 6);
+
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let copy = directory.path().join("damaged");
+    let flip = |at: usize| [&bytes[..at], &[!bytes[at]], &bytes[at + 1..]].concat();
+    let last = bytes.len() - 1;
+    for damaged in [
+        flip(30),
+        flip(last / 2),
+        flip(last),
+        bytes[..last].to_vec(),
+        [&bytes[..], &[0]].concat(),
+    ] {
+        fs::write(&copy, damaged).expect("it is written");
+        assert!(snapshot::verify(&copy).is_err() && snapshot::verify_checksums(&copy).is_err());
     }
 }
 

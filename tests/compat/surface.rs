@@ -279,7 +279,7 @@ fn write_documented(lines: &Lines, file: &Path) {
     };
 
     let documented = lines.iter().map(String::as_str).filter(is_documented);
-    fs::write(file, Vec::from_iter(documented).join("\n") + "\n").expect("writes");
+    fs::write(file, documented.collect::<Vec<_>>().join("\n") + "\n").expect("writes");
 }
 
 #[test]
@@ -303,9 +303,11 @@ fn no_documented_name_of_the_last_release_is_gone() {
 #[tokio::test]
 #[allow(clippy::field_reassign_with_default, reason = "the page does so")]
 async fn the_documented_rust_items_work() {
-    let mut options = holdfast_statemachine::command::PoolOptions::default();
+    use holdfast_statemachine::command::PoolOptions;
+
+    let mut options = PoolOptions::default();
     options.is_floating = true;
-    assert_ne!(options, Default::default());
+    assert_ne!(options, PoolOptions::default());
 
     let cluster = LocalCluster::start(1, &[]);
     let client = holdfast_api::Client::new(&cluster.endpoints).expect("an endpoint");

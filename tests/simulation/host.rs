@@ -216,12 +216,11 @@ impl Host {
         machine.enter(|| {
             runtime.spawn(async move {
                 let set = |change: &dyn Fn(&mut View)| change(&mut view.lock());
-                let start = if has_self_repair {
-                    Node::start_with_self_repair
-                } else {
-                    Node::start
+                let config = NodeConfig {
+                    has_self_repair,
+                    ..config
                 };
-                let node = match start(config).await {
+                let node = match Node::start(config).await {
                     Ok(node) => node,
                     Err(error) => {
                         return set(&|view| {

@@ -78,12 +78,6 @@ impl Client {
         Ok(self)
     }
 
-    #[doc(hidden)]
-    #[deprecated = "use `verify_single_cluster`"]
-    pub async fn surveyed(self) -> Result<Client, ClientError> {
-        self.verify_single_cluster().await
-    }
-
     /// The responses by endpoint index. An endpoint that did not respond is missing.
     async fn fetch_all_cluster_ids(&self) -> BTreeMap<usize, Result<Option<String>, AttemptError>> {
         // A sole endpoint is used whatever it answers here, so the wait for it is short.

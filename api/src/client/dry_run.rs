@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use tonic::{Code, Request, Streaming};
 
-use super::{Client, ClientError, RetryPolicy, ledger, ledger_extension, with_causes};
+use super::{Client, ClientError, RetryPolicy, ledger_extension, with_causes};
 use crate::v1;
 
 /// A private copy of the ledger on one replica. Dropping this discards the copy.
@@ -15,16 +15,9 @@ pub struct DryRun {
     pub header: v1::Header,
     /// The changes that the proposals so far would make, in order.
     pub changes: Vec<v1::Change>,
-    requests: Requests,
+    requests: UnboundedSender<v1::ExtendedDryRunRequest>,
     responses: Streaming<v1::DryRunResponse>,
     timeout: Duration,
-}
-
-/// The request stream of either service.
-#[derive(Debug)]
-enum Requests {
-    Plain(UnboundedSender<v1::DryRunRequest>),
-    Extended(UnboundedSender<v1::ExtendedDryRunRequest>),
 }
 
 impl Client {
@@ -33,46 +26,12 @@ impl Client {
     pub async fn dry_run(&self) -> Result<DryRun, ClientError> {
         let open = |channel, request: Request<()>| async move {
             let (requests, sent) = unbounded();
-            let responses = ledger(channel).dry_run(request.map(|()| sent)).await?;
-            Ok(responses.map(|responses| (Requests::Plain(requests), responses)))
-        };
-        let (requests, responses) = self
-            .call_with_failover(RetryPolicy::Read, (), open)
-            .await
-            .map_err(|error| match error {
-                ClientError::Other {
-                    code: Code::Unimplemented,
-                    ..
-                } => ClientError::Refused {
-                    why: "a dry run needs a newer release of the controller".to_owned(),
-                },
-                error => error,
-            })?;
-        self.await_dry_run(requests, responses).await
-    }
-
-    /// As [`Client::dry_run`], for [`DryRun::propose_extended`]. An older controller starts a dry run
-    /// that takes only the commands of `Ledger`.
-    pub async fn dry_run_extended(&self) -> Result<DryRun, ClientError> {
-        let open = |channel, request: Request<()>| async move {
-            let (requests, sent) = unbounded();
             let request = request.map(|()| sent);
             let responses = ledger_extension(channel).dry_run(request).await?;
-            Ok(responses.map(|responses| (Requests::Extended(requests), responses)))
+            Ok(responses.map(|responses| (requests, responses)))
         };
+        let (requests, responses) = self.call_with_failover(RetryPolicy::Read, (), open).await?;
 
-        match self.call_with_failover(RetryPolicy::Read, (), open).await {
-            Ok((requests, responses)) => self.await_dry_run(requests, responses).await,
-            Err(error) if error.is_missing_extension() => self.dry_run().await,
-            Err(error) => Err(error),
-        }
-    }
-
-    async fn await_dry_run(
-        &self,
-        requests: Requests,
-        responses: Streaming<v1::DryRunResponse>,
-    ) -> Result<DryRun, ClientError> {
         let mut run = DryRun {
             header: v1::Header::default(),
             changes: Vec::new(),
@@ -125,16 +84,7 @@ impl DryRun {
         call: v1::ExtendedDryRunRequest,
     ) -> Result<Vec<v1::DryRunResponse>, ClientError> {
         // If the stream has ended, the response says why.
-        match &self.requests {
-            Requests::Extended(requests) => drop(requests.unbounded_send(call)),
-            Requests::Plain(requests) => {
-                let plain = call.to_plain().ok_or_else(|| ClientError::Other {
-                    code: Code::Unimplemented,
-                    message: "this dry run takes only the commands of Ledger".to_owned(),
-                })?;
-                drop(requests.unbounded_send(plain));
-            }
-        }
+        drop(self.requests.unbounded_send(call));
 
         let mut parts: Vec<v1::DryRunResponse> = Vec::new();
         while parts.last().is_none_or(|part| part.more) {

@@ -2,8 +2,6 @@
 
 use std::sync::atomic::Ordering;
 
-use tonic::Code;
-
 use super::{Client, ClientError, RetryPolicy, ledger_extension};
 use crate::v1;
 use crate::v1::dry_run_request::Call;
@@ -36,34 +34,16 @@ impl Client {
     }
 }
 
-impl ClientError {
-    /// Whether a call of `LedgerExtension` has failed because the controller is older than that.
-    pub fn is_missing_extension(&self) -> bool {
-        match self {
-            ClientError::Other { code, message } => match code {
-                Code::Unimplemented => true,
-                // A replica demands the highest role for a call that it does not know.
-                Code::PermissionDenied => {
-                    message.contains("LedgerExtension/")
-                        && message.contains("requires the role admin")
-                }
-                _ => false,
-            },
-            _ => false,
-        }
-    }
-}
-
 impl v1::ExtendedCommand {
     /// Whether its `command` says all of it.
-    pub fn is_plain(&self) -> bool {
+    fn is_plain(&self) -> bool {
         self.put_floating_pod.is_none() && self.peer_source.is_empty()
     }
 }
 
 impl v1::ExtendedProposeRequest {
     /// `None` if a command needs the extension.
-    pub(super) fn to_plain(&self) -> Option<v1::ProposeRequest> {
+    fn to_plain(&self) -> Option<v1::ProposeRequest> {
         let commands = self
             .commands
             .iter()
@@ -103,16 +83,5 @@ impl From<v1::DryRunRequest> for v1::ExtendedDryRunRequest {
             None => {}
         }
         extended
-    }
-}
-
-impl v1::ExtendedDryRunRequest {
-    /// `None` if a command needs the extension.
-    pub(super) fn to_plain(&self) -> Option<v1::DryRunRequest> {
-        let call = match &self.propose {
-            Some(propose) => Some(Call::Propose(propose.to_plain()?)),
-            None => self.declarations.map(Call::Declarations),
-        };
-        Some(v1::DryRunRequest { call })
     }
 }

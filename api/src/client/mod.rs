@@ -41,9 +41,8 @@ use crate::v1::ledger_extension_client::LedgerExtensionClient;
 /// The request header that names the Raft cluster for which a call is meant. A replica of another
 /// one refuses the call.
 pub const CLUSTER_HEADER: &str = "holdfast-cluster";
-/// The request header by which a caller of `SnapshotSave` accepts a snapshot of any cluster
-/// version. Without it, the snapshot comes in an envelope that releases before 0.4.0 accept.
-pub const ANY_SNAPSHOT_HEADER: &str = "holdfast-any-snapshot";
+/// COMPAT(0.7.0): without this request header, `SnapshotSave` wraps the snapshot in an envelope.
+const ANY_SNAPSHOT_HEADER: &str = "holdfast-any-snapshot";
 
 /// The pause between two rounds over all endpoints.
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -574,7 +573,7 @@ calls! {
     /// The status of the first replica that answers. To ask a certain replica, create a client with
     /// only its endpoint.
     status(StatusRequest) -> StatusResponse, cluster, Never;
-    /// What the status lacks, from the first replica that answers. Releases before 0.7.0 fail it.
+    /// What the status lacks, from the first replica that answers.
     status_details(StatusDetailsRequest) -> StatusDetailsResponse, cluster_extension, Never;
     /// Lists the members.
     member_list(MemberListRequest) -> MemberListResponse, cluster, Read;

@@ -8,12 +8,12 @@ use holdfast_statemachine::floating::LABEL;
 use serde_json::json;
 
 use super::arguments::{ClientArguments, ReadOptions};
+use super::filters;
 use super::gateway::{self, Describable};
 use super::list_view::{self, Fetched, ListOptions, ListView};
 use super::names::reference;
 use super::output::{self, Json, ToJson};
 use super::table::Table;
-use super::{filters, floating_of_old_controller};
 use crate::failure::Failure;
 
 /// A replica builds the whole list for each page, so the pages are as large as it allows.
@@ -143,9 +143,10 @@ pub fn add_to_json(object: Json, ips: &[v1::FloatingIpStatus]) -> Json {
 
 /// The request for the rows that match all of these.
 pub fn build_request(of: Vec<v1::Reference>) -> v1::ListFloatingIpsRequest {
-    let mut request = v1::ListFloatingIpsRequest::default();
-    request.of = of;
-    request
+    v1::ListFloatingIpsRequest {
+        of,
+        ..v1::ListFloatingIpsRequest::default()
+    }
 }
 
 /// Lists the matching rows from all pages.
@@ -165,12 +166,7 @@ pub async fn fetch(
         Ok((answer.header, answer.items, answer.next_page_token))
     };
 
-    match reading.fetch_all_pages(page).await {
-        Err(error) if error.is_missing_extension() => {
-            floating_of_old_controller::fetch(client, request, reading).await
-        }
-        fetched => fetched,
-    }
+    reading.fetch_all_pages(page).await
 }
 
 /// Asks the leader, and falls back to what any replica's ledger says.

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_api::{Client, ClientError, v1};
-use tonic::Code;
+use holdfast_api::{Client, v1};
 
 use super::arguments::{ClientArguments, ReadOptions};
 use super::list_view::{self, Fetched, ListOptions, ListView};
@@ -51,10 +50,6 @@ pub async fn fetch_live_state(
         .await
     {
         Ok(description) => description.enabled.then_some(description),
-        Err(ClientError::Other {
-            code: Code::Unimplemented,
-            ..
-        }) => None,
         Err(error) => {
             output::eprint_line(format_args!(
                 "no live gateway state from the leader; showing assignments only: {error}"

@@ -151,9 +151,7 @@ impl ListView for v1::Interval {
 struct Answer {
     #[serde(flatten)]
     items: Items,
-    /// A replica of release 0.1.0 sends none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    coverage: Option<Json>,
+    coverage: Json,
     truncated: bool,
 }
 
@@ -240,17 +238,12 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
 
     let header = answer.header.unwrap_or_default();
     let truncated = !answer.next_page_token.is_empty();
-    if args.at.is_some() && answer.coverage.is_none() {
-        return Err(Failure::Refused(format!(
-            "--at: replica {} is too old for it: upgrade it",
-            header.served_by
-        )));
-    }
+    let coverage = answer.coverage.unwrap_or_default();
     args.reading.print_staleness(&header);
 
     if !arguments.is_table_output() {
         let items = Items::new(&header, &answer.items);
-        let coverage = answer.coverage.as_ref().map(Json::from_message);
+        let coverage = Json::from_message(&coverage);
         return output::print_value(
             arguments.output,
             &Answer {
@@ -261,15 +254,11 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
         );
     }
 
-    let gaps = answer
-        .coverage
-        .as_ref()
-        .map_or(&[][..], |coverage| &coverage.gaps);
-    if !answer.items.is_empty() || !gaps.is_empty() {
-        output::print_lines(history_table(&answer.items, gaps))?;
+    if !answer.items.is_empty() || !coverage.gaps.is_empty() {
+        output::print_lines(history_table(&answer.items, &coverage.gaps))?;
     }
 
-    let covered = answer.coverage.as_ref().and_then(find_covered_time);
+    let covered = find_covered_time(&coverage);
     match covered {
         _ if !answer.items.is_empty() => {}
         Some(at) => output::eprint_line(format_args!("nothing was held or assigned at {at}")),
@@ -278,9 +267,7 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
             answer.oldest_revision
         )),
     }
-    if let Some(coverage) = &answer.coverage {
-        warn_of_missing_history(coverage, answer.items.is_empty() && covered.is_none());
-    }
+    warn_of_missing_history(&coverage, answer.items.is_empty() && covered.is_none());
     if truncated {
         output::eprint_line("output truncated: raise --limit to see more");
     }

@@ -16,7 +16,6 @@ mod explain;
 mod export;
 mod filters;
 mod floating;
-mod floating_of_old_controller;
 mod gateway;
 mod grant;
 mod history;

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use holdfast_api::v1::command::Action;
-use holdfast_api::{Client, ClientError, v1};
+use holdfast_api::{Client, v1};
 use holdfast_server::wire::words::short_id;
 use serde_json::json;
-use tonic::Code;
 
 use super::arguments::{ClientArguments, ReadOptions};
 use super::floating::{self, WithFloatingIps};
@@ -386,10 +385,6 @@ async fn fetch_with_problems(
             .await
         {
             Ok(answer) => reported = Some(answer),
-            Err(ClientError::Other {
-                code: Code::Unimplemented,
-                ..
-            }) => {}
             Err(error) => output::eprint_line(format_args!(
                 "cannot get Node problems from the leader: {error}"
             )),

@@ -4,8 +4,6 @@
 use std::net::IpAddr;
 
 use holdfast_api::{Client, ClientError, v1};
-use holdfast_k8s_selection::is_floating_owner;
-use tonic::Code;
 
 use super::names::Namespaced;
 use super::output;
@@ -25,30 +23,7 @@ pub async fn fetch(client: &Client, pod: &Namespaced, to: Option<IpAddr>) -> Opt
     if let Some(remark) = missing_egress_warning(&answer, pod, to) {
         output::eprint_line(remark);
     }
-    answer.ok()?.pod.map(hide_floating_owners)
-}
-
-/// A controller of 0.5.0 presents a Pod's floating IPs as an Egress.
-fn hide_floating_owners(mut pod: v1::PodEgress) -> v1::PodEgress {
-    if is_floating_owner(&pod.egress) {
-        pod.egress.clear();
-    }
-
-    let paths = pod.paths.iter_mut();
-    for path in paths.filter(|path| is_floating_owner(&path.egress)) {
-        if path
-            .verdict
-            .contains(&format!("Egress {} has no", path.egress))
-        {
-            "Traffic is dropped: the Pod has no floating IP of this family."
-                .clone_into(&mut path.verdict);
-        }
-        path.verdict = path
-            .verdict
-            .replace("The Egress applies", "The floating IP applies");
-        path.egress.clear();
-    }
-    pod
+    answer.ok()?.pod
 }
 
 fn missing_egress_warning(
@@ -61,10 +36,6 @@ fn missing_egress_warning(
         Ok(_) => {
             to.map(|to| format!("--to {to} is ignored: the Egress gateway is off, or Pod {pod} is missing, unscheduled or finished"))
         }
-        Err(ClientError::Other {
-            code: Code::Unimplemented,
-            ..
-        }) => to.map(|to| format!("--to {to} is ignored: the controller is too old to explain Egress traffic")),
         Err(error) => Some(format!(
             "only the ledger was read, because the Egress gateway did not answer: {error}"
         )),
@@ -129,6 +100,8 @@ pub fn format_pod_egress(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tonic::Code;
+
     use super::*;
 
     fn selected(paths: Vec<v1::EgressPath>) -> v1::PodEgress {
@@ -229,16 +202,12 @@ From 10.0.0.2 to 192.0.2.1: It is SNATed.
                 message: "no".into(),
             })
         };
-        for (answer, why) in [
-            (Ok(v1::ExplainPodResponse::default()), "is off"),
-            (failed(Code::Unimplemented), "old"),
-        ] {
-            assert_eq!(missing_egress_warning(&answer, &pod, None), None);
-            assert!(
-                missing_egress_warning(&answer, &pod, to)
-                    .is_some_and(|it| it.starts_with("--to 192.0.2.1") && it.contains(why))
-            );
-        }
+        let off = Ok(v1::ExplainPodResponse::default());
+        assert_eq!(missing_egress_warning(&off, &pod, None), None);
+        assert!(
+            missing_egress_warning(&off, &pod, to)
+                .is_some_and(|it| it.starts_with("--to 192.0.2.1") && it.contains("is off"))
+        );
         assert!(missing_egress_warning(&failed(Code::Internal), &pod, None).is_some());
         assert_eq!(
             missing_egress_warning(

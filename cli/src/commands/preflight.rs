@@ -142,23 +142,24 @@ fn parse_taint_key(text: &str) -> Result<String, &'static str> {
 
 impl From<InstallArgs> for Plan {
     fn from(args: InstallArgs) -> Plan {
-        let mut plan = Plan::default();
-        plan.namespace = args.namespace.unwrap_or_else(|| "holdfast".to_owned());
-        plan.installs_crds = args.helm;
-        plan.replicas = args.replicas;
-        plan.storage = match args.storage_class.filter(|name| !name.is_empty()) {
-            Some(name) => Storage::Class(name),
-            None if args.local_storage => Storage::Local,
-            None => Storage::Default,
-        };
-        plan.host_network = args.host_network;
-        plan.tolerations = args.tolerate;
-        plan.node_selector = args.node_selector.into_iter().collect();
-        plan.agent_node_selector = args.agent_node_selector.into_iter().collect();
-        plan.ipam = args.ipam;
-        plan.egress_gateway = args.egress_gateway;
-        plan.egress_cilium = args.egress_cilium;
-        plan
+        Plan {
+            namespace: args.namespace.unwrap_or_else(|| "holdfast".to_owned()),
+            installs_crds: args.helm,
+            replicas: args.replicas,
+            storage: match args.storage_class.filter(|name| !name.is_empty()) {
+                Some(name) => Storage::Class(name),
+                None if args.local_storage => Storage::Local,
+                None => Storage::Default,
+            },
+            host_network: args.host_network,
+            tolerations: args.tolerate,
+            node_selector: args.node_selector.into_iter().collect(),
+            agent_node_selector: args.agent_node_selector.into_iter().collect(),
+            ipam: args.ipam,
+            egress_gateway: args.egress_gateway,
+            egress_cilium: args.egress_cilium,
+            ..Plan::default()
+        }
     }
 }
 

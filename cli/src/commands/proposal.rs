@@ -4,8 +4,7 @@ use clap::Args;
 use holdfast_api::client::DryRun;
 use holdfast_api::v1::{self, command::Action as Operation};
 use holdfast_api::{Client, ClientError};
-use holdfast_k8s_translate::annotations::{FLOATING_POOLS, PEER_SOURCE};
-use holdfast_server::wire::{answer, encode_command};
+use holdfast_server::wire::encode_command;
 use holdfast_statemachine::codec::{self, Kind};
 use holdfast_statemachine::{Action, Source};
 use serde::Serialize;
@@ -68,7 +67,7 @@ impl Target {
 
     pub async fn new(client: Client, dry_run: bool) -> Result<Target, ClientError> {
         Ok(if dry_run {
-            Target::Dry(Box::new(client.dry_run_extended().await?))
+            Target::Dry(Box::new(client.dry_run().await?))
         } else {
             Target::Real(Box::new(client))
         })
@@ -83,18 +82,13 @@ impl Target {
     ) -> Result<Vec<v1::CommandResult>, ClientError> {
         let mut results = Vec::new();
         for batch in split_into_batches(actions) {
-            let mut request = v1::ExtendedProposeRequest::default();
-            request.source = source.to_string();
-            request.commands = batch.iter().map(encode_command).collect();
-
-            let answer = match self.propose_batch(request.clone()).await {
-                Err(error) if error.is_missing_extension() => {
-                    drop_extensions(&mut request, batch);
-                    self.propose_batch(request).await
-                }
-                answer => answer,
+            let request = v1::ExtendedProposeRequest {
+                source: source.to_string(),
+                commands: batch.iter().map(encode_command).collect(),
+                ..v1::ExtendedProposeRequest::default()
             };
-            results.extend(answer?);
+
+            results.extend(self.propose_batch(request).await?);
         }
         Ok(results)
     }
@@ -132,24 +126,6 @@ impl Target {
         }
         fail_if_refused(results, refusal)
     }
-}
-
-/// Leaves in a request what a controller before 0.6.0 takes, and warns of the rest.
-fn drop_extensions(request: &mut v1::ExtendedProposeRequest, actions: &[Action]) {
-    for (command, action) in request.commands.iter_mut().zip(actions) {
-        let annotation = match command {
-            _ if command.is_plain() => continue,
-            v1::ExtendedCommand { command: None, .. } => FLOATING_POOLS,
-            _ => PEER_SOURCE,
-        };
-        command.peer_source.clear();
-
-        let (kind, name) = answer::subject(action);
-        output::eprint_line(format_args!(
-            "warning: {kind} {name}: {annotation} is ignored: in a file it needs a controller of 0.6.0 or later"
-        ));
-    }
-    request.commands.retain(v1::ExtendedCommand::is_plain);
 }
 
 /// The bytes that a value takes in an entry of the log. Its protobuf message can be half as long.

@@ -258,13 +258,8 @@ pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), 
         .await?;
     let header = answer.header.unwrap_or_default();
     let settings = answer.settings.unwrap_or_default();
+    let order = answer.allocation_order;
     reading.print_staleness(&header);
-
-    // An older controller knows only the default.
-    let mut order = answer.allocation_order;
-    if order.is_empty() {
-        order = AllocationOrder::default().to_string();
-    }
 
     if arguments.is_table_output() {
         let mut table = settings_table(&settings);

@@ -156,7 +156,7 @@ async fn fetch_floating_ips(statuses: &Statuses) -> Vec<v1::FloatingIpStatus> {
     }
 }
 
-/// Asks the replica with the newest ledger. `None` if it cannot say, as before 0.7.0.
+/// Asks the replica with the newest ledger. `None` if it cannot say.
 async fn fetch_time_in_doubt(statuses: &Statuses) -> Option<bool> {
     // A replica whose disk hangs cannot read its ledger.
     let (endpoint, _) = find_newest(statuses).filter(|(_, status)| status.ledger.is_some())?;
@@ -272,7 +272,7 @@ fn print_problems(status: &v1::StatusResponse, args: StatusArgs) -> Result<(), F
     Ok(())
 }
 
-/// Replicas of 0.4.0, and those without self-repair, do not report such PVCs themselves.
+/// Replicas without self-repair do not report such PVCs themselves.
 async fn warn_of_terminating_claims(
     arguments: &ClientArguments,
     statuses: &[(String, v1::StatusResponse)],

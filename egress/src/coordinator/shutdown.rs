@@ -87,11 +87,6 @@ impl Coordinator {
         std::mem::take(&mut self.pod_reads)
     }
 
-    /// Takes the result of such a read: whether the Pod exists, and is not being deleted.
-    pub fn record_pod_read(&mut self, node: &Name, uid: &str, is_running: bool) {
-        self.record_stop_reads(node, uid, Some(is_running), false);
-    }
-
     /// The same for a read that may have failed, and with whether the kubelet reports a shutdown.
     pub fn record_stop_reads(
         &mut self,

@@ -378,9 +378,11 @@ impl Coordinator {
 
     fn build_extension(&mut self, node: &Name, order: &v1::NodeOrder) -> v1::OrderExtension {
         let agent = &self.sessions.agents[node];
-        let mut extension = v1::OrderExtension::default();
-        extension.may_stop_without_restart_lease =
-            order.lease != 0 && agent.may_stop_without_restart_lease();
+        let mut extension = v1::OrderExtension {
+            may_stop_without_restart_lease: order.lease != 0
+                && agent.may_stop_without_restart_lease(),
+            ..v1::OrderExtension::default()
+        };
         if order.assignments.is_some() {
             let permitted = agent.long_lease.list_permitted();
             extension.long_lease_ips = permitted.map(|address| address.to_string()).collect();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_k8s_objects::key::Key;
-use holdfast_k8s_translate as translate;
+use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::command::{OwnerRef, ReleaseGrant};
 use holdfast_statemachine::{Action, Waiting};
 use tokio::time::Instant;
@@ -69,9 +69,14 @@ pub async fn record_foreign_entries(
 fn build_rebind_actions(cache: &Cache, pod: &Key) -> Option<(Action, Action)> {
     let live = cache.get(pod)?;
     let namespace = cache.namespace(&pod.namespace);
-    let bind = translate::translate(live.object.as_ref().ok()?, namespace.as_ref())
-        .ok()?
-        .action?;
+    let bind = translate::translate(
+        Accepted::default(),
+        live.object.as_ref().ok()?,
+        namespace.as_ref(),
+        &(),
+    )
+    .ok()?
+    .action?;
     if !matches!(bind, Action::Grant(_)) {
         return None;
     }

@@ -277,12 +277,6 @@ impl Report {
         });
     }
 
-    #[doc(hidden)]
-    #[deprecated = "use `set_backlog`"]
-    pub fn behind(&self, lane: Lane, unwritten: Backlog, held_back: Backlog) {
-        self.set_backlog(lane, unwritten, held_back);
-    }
-
     /// Records that the cluster does not meet the requirements of the mode, and why.
     pub fn record_preflight_failure(&self, why: &impl ToString) {
         self.change(|state| {
@@ -296,12 +290,6 @@ impl Report {
                 why: why.to_string(),
             };
         });
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "use `record_preflight_failure`"]
-    pub fn unfit(&self, why: &impl ToString) {
-        self.record_preflight_failure(why);
     }
 
     /// Resets the state after a leader session, except for the last error and the skipped claims.

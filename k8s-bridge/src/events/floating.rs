@@ -11,11 +11,10 @@ use holdfast_statemachine::Name;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::floating_cause::{FloatingCause, format_cause};
+use super::floating_cause::FloatingCause;
 
 /// The leader's verdict on a Pod that has floating IPs or asks for them.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct FloatingState {
     /// The Pod's UID.
     pub uid: Name,
@@ -24,8 +23,6 @@ pub struct FloatingState {
     /// The pools that the Pod names.
     pub pools: Vec<Name>,
     /// Why the Pod lacks an IP that it asks for.
-    pub grant: Result<(), String>,
-    /// The same as a type.
     pub grant_cause: Option<FloatingCause>,
     /// The IPs that it has.
     pub ips: BTreeMap<IpAddr, FloatingIpState>,
@@ -33,11 +30,8 @@ pub struct FloatingState {
 
 /// The leader's verdict on one floating IP.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct FloatingIpState {
     /// Why it does not work.
-    pub hosting: Result<(), String>,
-    /// The same as a type.
     pub cause: Option<FloatingCause>,
     /// Since when it has not worked, although its Pod should run and could use it.
     pub failing_since: Option<Instant>,
@@ -57,7 +51,6 @@ impl FloatingIpState {
             .as_ref()
             .is_some_and(|cause| !cause.is_lack_of_evidence());
         FloatingIpState {
-            hosting: format_cause(cause.as_ref()),
             cause,
             failing_since: (is_failing && is_needed).then(Instant::now),
             warnings,
@@ -76,7 +69,6 @@ impl FloatingState {
             uid,
             node: pod.spec.node_name.clone(),
             pools: list_requested_pools(pod),
-            grant: format_cause(grant_cause.as_ref()),
             grant_cause,
             ips,
         }
@@ -93,7 +85,8 @@ impl FloatingState {
     pub(crate) fn check_hosted(&self, was_hosted: bool) -> Result<(), String> {
         match self.find_cause() {
             Some(cause) if cause.is_lack_of_evidence() && was_hosted => Ok(()),
-            cause => format_cause(cause),
+            Some(cause) => Err(cause.to_string()),
+            None => Ok(()),
         }
     }
 

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 /// Why a Pod lacks a floating IP that works.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum FloatingCause {
     /// The Pod does not ask for one.
     #[error(
@@ -64,9 +63,4 @@ impl FloatingCause {
     pub fn is_lack_of_evidence(&self) -> bool {
         matches!(self, Self::NoEvidence(..))
     }
-}
-
-/// The text of a cause, for the fields that are released as text.
-pub(super) fn format_cause(cause: Option<&FloatingCause>) -> Result<(), String> {
-    cause.map_or(Ok(()), |cause| Err(cause.to_string()))
 }

@@ -8,7 +8,6 @@ use holdfast_statemachine::Name;
 /// The Pod to which a floating IP's published state applies. A successor has the same name, and
 /// may have the same Node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FloatingReport {
     /// The Pod's UID.
     pub pod_uid: Name,
@@ -20,7 +19,6 @@ pub struct FloatingReport {
 
 /// See [`FloatingReport::cause`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReportedCause {
     /// The Pod is older than this leader, which has no evidence yet, for it or against it.
     NoEvidence,

@@ -109,12 +109,9 @@ impl GatewayView {
 
     /// Publishes the data plane state of every egress IP. The bridge leaves the status of Egresses
     /// unchanged until the first call for its term, so that a leader change does not show there.
-    pub fn publish(&self, term: u64, realised: BTreeMap<(Name, IpAddr), Realisation>) {
-        self.publish_with_floating(term, realised, FloatingReports::new());
-    }
-
-    /// The same, with the Pod of each floating IP. Without one, a floating IP's state proves nothing.
-    pub fn publish_with_floating(
+    ///
+    /// `floating` has the Pod of each floating IP. Without one, its state proves nothing.
+    pub fn publish(
         &self,
         term: u64,
         realised: BTreeMap<(Name, IpAddr), Realisation>,

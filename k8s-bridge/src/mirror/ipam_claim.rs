@@ -23,7 +23,7 @@ pub async fn write_claim_status(ledger: &TermLedger, pass: &mut Pass<Option<Valu
     };
     let namespace = objects.cache.namespace(&key.namespace);
     let translated =
-        translate::translate_among(Accepted::default(), object, namespace.as_ref(), &*objects);
+        translate::translate(Accepted::default(), object, namespace.as_ref(), &*objects);
     if translated.is_ok_and(|it| it.action.is_none()) {
         // Its network is missing, or another IPAM's.
         return Next::UpToDate;

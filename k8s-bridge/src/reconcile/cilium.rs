@@ -10,7 +10,7 @@ use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::ConditionReason;
 use holdfast_k8s_status::Refusal;
-use holdfast_k8s_translate as translate;
+use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::{Action, Name, Rejection, rules};
 use tokio::time::timeout;
 
@@ -138,7 +138,9 @@ impl Reconciler {
             .object
             .as_ref()
             .map_err(|problem| vec![problem.clone()]);
-        let warnings = match translated.and_then(|object| translate::translate(object, None)) {
+        let warnings = match translated
+            .and_then(|object| translate::translate(Accepted::default(), object, None, &()))
+        {
             Ok(translated) => translated.warnings,
             Err(problems) => return self.refuse_malformed(key, live, &problems),
         };

@@ -384,18 +384,14 @@ impl Reconciler {
             self.ledger
                 .read(|ledger| Accepted::of(ledger.tables(), object))
         };
-        let translated = match translate::translate_among(
-            accepted,
-            object,
-            namespace.as_ref(),
-            &*self.objects,
-        ) {
-            Ok(translated) => translated,
-            Err(problems) => {
-                self.refuse_malformed(key, live, &problems);
-                return None;
-            }
-        };
+        let translated =
+            match translate::translate(accepted, object, namespace.as_ref(), &*self.objects) {
+                Ok(translated) => translated,
+                Err(problems) => {
+                    self.refuse_malformed(key, live, &problems);
+                    return None;
+                }
+            };
         let of_keys = translate::check_pod_keys(object, &live.read_pod_keys());
         for warning in translated.warnings.into_iter().chain(of_keys) {
             self.emit_warning(key, live, warning.reason, warning.text);

@@ -8,7 +8,7 @@ use holdfast_k8s_objects::Object;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_translate::annotations::FLOATING_POOLS;
-use holdfast_k8s_translate::{Accepted, ObjectLookup, floating, pod_is_gone, translate_among};
+use holdfast_k8s_translate::{Accepted, ObjectLookup, floating, pod_is_gone, translate};
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::row::Holder;
@@ -182,7 +182,7 @@ impl Reconciler {
             .ledger
             .read(|ledger| Accepted::of(ledger.tables(), object));
         let namespace = self.objects.cache.namespace(&id.namespace);
-        let translated = translate_among(accepted, object, namespace.as_ref(), &*self.objects);
+        let translated = translate(accepted, object, namespace.as_ref(), &*self.objects);
         let actions = translated.map(|translated| translated.further);
 
         let spec = actions.iter().flatten().find_map(|action| match action {

@@ -131,7 +131,7 @@ impl Reconciler {
             }
 
             let namespace = self.objects.cache.namespace(&key.namespace);
-            let translated = translate::translate_among(
+            let translated = translate::translate(
                 Accepted::default(),
                 object,
                 namespace.as_ref(),

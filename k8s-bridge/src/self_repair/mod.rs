@@ -56,7 +56,6 @@ const REPEAT_INTERVAL: Duration = Duration::from_mins(30);
 
 /// Repairs the volumes of the replicas in the client's default Namespace. A member has the name of
 /// its Pod.
-#[non_exhaustive]
 pub struct VolumeRepair {
     client: Client,
     objects: ReplicaObjects,
@@ -87,25 +86,6 @@ impl VolumeRepair {
             unreachable_since: BTreeMap::new(),
             obstacles: Vec::new(),
         }
-    }
-
-    /// As [`repair_members`](Self::repair_members), for members that do not answer and whose IDs are
-    /// not known. Their moves cannot be undone.
-    #[inline(never)]
-    pub fn run_round<'a>(
-        &'a mut self,
-        unreachable: &'a [String],
-        is_leader: &'a (dyn Fn() -> bool + Sync),
-    ) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let to_member = |name: &String| Member {
-                name: name.clone(),
-                id: None,
-                is_unreachable: true,
-            };
-            let members: Vec<Member> = unreachable.iter().map(to_member).collect();
-            self.repair_members(&members, is_leader).await;
-        })
     }
 
     /// Takes the steps that are due for these members. Call it every few seconds, on followers too.

@@ -34,7 +34,6 @@ pub(super) const DELETIONS_MAX: u8 = 7;
 
 /// What Raft knows of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Member {
     /// Its name, which is that of its Pod.
     pub name: String,

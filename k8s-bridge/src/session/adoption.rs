@@ -16,7 +16,7 @@ use holdfast_k8s_client::{FailedRequest, REQUEST_TIMEOUT, pause, with_timeout};
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_k8s_translate as translate;
+use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, Conflict, Mode};
 use holdfast_statemachine::command::Undrain;
 use holdfast_statemachine::outcome::Note;
@@ -328,8 +328,9 @@ impl Adoption {
             .cache
             .get(&Key::pool(&put.pool))
             .filter(|_| is_known);
-        let translated =
-            live.and_then(|live| translate::translate(live.object.as_ref().ok()?, None).ok());
+        let translated = live.and_then(|live| {
+            translate::translate(Accepted::default(), live.object.as_ref().ok()?, None, &()).ok()
+        });
         translated
             .map(|it| it.extension)
             .unwrap_or_default()

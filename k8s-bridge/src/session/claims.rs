@@ -14,7 +14,7 @@ use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
     ListedAddress, ListedPod, addresses_were_chosen, left_out, listed_items,
 };
-use holdfast_k8s_translate as translate;
+use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy, Mode};
 use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, StatefulSetId};
 use holdfast_statemachine::owner_kind::ReservationOwner;
@@ -276,7 +276,7 @@ impl Claims<'_> {
             return None;
         }
         let namespace = self.cache.namespace(&key.namespace);
-        let action = translate::translate(object, namespace.as_ref())
+        let action = translate::translate(Accepted::default(), object, namespace.as_ref(), &())
             .ok()
             .and_then(|translated| translated.action);
         let (ordinal, pools) = match action {
@@ -315,9 +315,14 @@ impl Claims<'_> {
         let spec = || {
             let live = self.cache.get(&Key::stateful_set(id))?;
             let namespace = self.cache.namespace(&id.namespace);
-            match translate::translate(live.object.as_ref().ok()?, namespace.as_ref())
-                .ok()?
-                .action?
+            match translate::translate(
+                Accepted::default(),
+                live.object.as_ref().ok()?,
+                namespace.as_ref(),
+                &(),
+            )
+            .ok()?
+            .action?
             {
                 Action::Reserve(reserve) => Some(reserve.spec),
                 _ => None,

@@ -20,7 +20,7 @@ use super::adoption::Adoption;
 use super::ended::SessionEnd;
 use super::etcd_restore::RestoreDetector;
 use super::lane_session::{InitialList, LaneSession, wait_for_lists};
-use super::options::{ExtraOptions, Options};
+use super::options::Options;
 use crate::antrea::Antrea;
 use crate::diagnostics::report::Report;
 use crate::events::duplicates::DuplicateMonitor;
@@ -50,7 +50,6 @@ impl LeaderSession {
         ledger: TermLedger,
         client: Client,
         options: &Options,
-        extra: &ExtraOptions,
         report: Arc<Report>,
         pods: &PodView,
         restores: &RestoreDetector,
@@ -91,7 +90,7 @@ impl LeaderSession {
         let source = options.gateway.clone().map(Source::new);
         let (findings, watch_events) = source
             .as_ref()
-            .map(|source| session.spawn_gateway_tasks(&mut tasks, source, extra))
+            .map(|source| session.spawn_gateway_tasks(&mut tasks, source, options))
             .unzip();
         let lists = session.spawn_informers(&mut tasks, options.mode, watch_events);
         report.begin_lanes(lists.iter().map(|list| Lane::of(list.kind)));
@@ -127,7 +126,7 @@ impl LeaderSession {
         tasks.spawn(session.build_floating_writer(findings.clone()).run());
         if options.mode == Mode::Standalone {
             tasks.spawn(session.build_services().run_watch(reconciler.clone()));
-            tasks.spawn(session.build_record_writer(extra).run());
+            tasks.spawn(session.build_record_writer(options).run());
             let reconciler = reconciler.clone();
             tasks.spawn(async move { reconciler.review_marked_addresses().await });
         }
@@ -318,13 +317,13 @@ impl LeaderSession {
         }
     }
 
-    fn build_record_writer(&self, extra: &ExtraOptions) -> RecordWriter {
+    fn build_record_writer(&self, options: &Options) -> RecordWriter {
         RecordWriter::new(
             self.ledger.clone(),
             self.objects.clone(),
             self.queues.clone(),
             self.feedback.clone(),
-            extra.has_read_only_records,
+            options.has_read_only_records,
         )
     }
 
@@ -373,7 +372,7 @@ impl LeaderSession {
         &self,
         tasks: &mut Tasks,
         source: &Source,
-        extra: &ExtraOptions,
+        options: &Options,
     ) -> (Arc<GatewayStatus>, mpsc::UnboundedSender<WatchEvent>) {
         let findings = Arc::new(GatewayStatus::new(
             self.objects.clone(),
@@ -392,7 +391,7 @@ impl LeaderSession {
         ));
         let (sender, watch_events) = mpsc::unbounded_channel();
         let mut tracker = Tracker::new(self.ledger.clone(), source, findings.clone());
-        if extra.ignores_cni_bypass {
+        if options.ignores_cni_bypass {
             tracker.ignore_cni_bypass();
         }
         tasks.spawn(

@@ -47,6 +47,6 @@ mod tests;
 
 pub use data_volume::DataVolume;
 pub use holdfast_statemachine::adopt::Mode;
-pub use options::{ExtraOptions, Options};
+pub use options::Options;
 pub use prerequisites::Unfit;
-pub use run::{run, run_with};
+pub use run::run;

@@ -30,12 +30,8 @@ impl Claims<'_> {
                 continue;
             };
             let namespace = self.cache.namespace(&key.namespace);
-            let translated = translate::translate_among(
-                Accepted::default(),
-                object,
-                namespace.as_ref(),
-                self.cache,
-            );
+            let translated =
+                translate::translate(Accepted::default(), object, namespace.as_ref(), self.cache);
             let Some(Action::Reserve(reserve)) = translated.ok().and_then(|it| it.action) else {
                 continue;
             };

@@ -29,6 +29,12 @@ pub struct Options {
     pub recheck_period: Duration,
     /// The Egress gateway's view, if agents host egress IPs. That needs mode `standalone`.
     pub gateway: Option<Arc<GatewayView>>,
+    /// Whether the annotation `holdfast.dev/recorded-ips` is only read, and never written.
+    pub has_read_only_records: bool,
+    /// Whether IPs count as working although the CNI's settings say that it bypasses the gateway.
+    pub ignores_cni_bypass: bool,
+    /// The volume that this replica names in the Lease.
+    pub volume: Option<Arc<DataVolume>>,
 }
 
 impl Options {
@@ -52,18 +58,9 @@ impl Default for Options {
             pace_tenants: false,
             recheck_period: Duration::from_mins(1),
             gateway: None,
+            has_read_only_records: false,
+            ignores_cni_bypass: false,
+            volume: None,
         }
     }
-}
-
-/// Further options, for [`run_with`](super::run_with).
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct ExtraOptions {
-    /// Whether the annotation `holdfast.dev/recorded-ips` is only read, and never written.
-    pub has_read_only_records: bool,
-    /// Whether IPs count as working although the CNI's settings say that it bypasses the gateway.
-    pub ignores_cni_bypass: bool,
-    /// The volume that this replica names in the Lease.
-    pub volume: Option<Arc<DataVolume>>,
 }

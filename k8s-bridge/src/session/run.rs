@@ -13,7 +13,7 @@ use super::ended::SessionEnd;
 use super::etcd_restore::RestoreDetector;
 use super::group_lease::GroupLease;
 use super::leader_session::LeaderSession;
-use super::options::{ExtraOptions, Options};
+use super::options::Options;
 use super::prerequisites::Unfit;
 use super::term_client::term_client;
 use crate::diagnostics::report::Report;
@@ -34,27 +34,7 @@ pub async fn run<L: Ledger>(
     report: Arc<Report>,
     pods: Arc<PodView>,
 ) -> Unfit {
-    run_with(
-        ledger,
-        client,
-        options,
-        ExtraOptions::default(),
-        report,
-        pods,
-    )
-    .await
-}
-
-/// As [`run`], with further options.
-pub async fn run_with<L: Ledger>(
-    ledger: L,
-    client: Client,
-    options: Options,
-    extra: ExtraOptions,
-    report: Arc<Report>,
-    pods: Arc<PodView>,
-) -> Unfit {
-    run_boxed(AnyLedger::new(ledger), client, options, extra, report, pods).await
+    run_boxed(AnyLedger::new(ledger), client, options, report, pods).await
 }
 
 /// The box keeps the bridge's code in this crate: an `async fn` is compiled in each crate that
@@ -64,18 +44,16 @@ fn run_boxed(
     ledger: AnyLedger,
     client: Client,
     options: Options,
-    extra: ExtraOptions,
     report: Arc<Report>,
     pods: Arc<PodView>,
 ) -> BoxFuture<'static, Unfit> {
-    Box::pin(run_sessions(ledger, client, options, extra, report, pods))
+    Box::pin(run_sessions(ledger, client, options, report, pods))
 }
 
 async fn run_sessions(
     ledger: AnyLedger,
     client: Client,
     options: Options,
-    extra: ExtraOptions,
     report: Arc<Report>,
     pods: Arc<PodView>,
 ) -> Unfit {
@@ -96,7 +74,7 @@ async fn run_sessions(
         let lease = Arc::new(
             GroupLease::new(&client, &cluster)
                 .with_restore_detector(restores.clone())
-                .with_volume(extra.volume.clone()),
+                .with_volume(options.volume.clone()),
         );
         let session = async {
             if let Err(unfit) =
@@ -110,7 +88,7 @@ async fn run_sessions(
             let client_of_holder = lease.guard(&client);
             restores.begin_session();
             tokio::select! {
-                ended = LeaderSession::run(term_ledger, client_of_holder, &options, &extra, report.clone(), &pods, &restores) => ended,
+                ended = LeaderSession::run(term_ledger, client_of_holder, &options, report.clone(), &pods, &restores) => ended,
                 // All watches belong to the session, so the next one lists everything again.
                 evidence = restores.wait_for_restore() => {
                     warn!(%evidence, "listing all Kubernetes objects again");

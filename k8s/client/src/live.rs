@@ -2,7 +2,7 @@
 
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::{Manager, Object, PodKeys, PodProgress};
-use holdfast_k8s_translate as translate;
+use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::{Action, Name};
 use serde::Deserialize;
@@ -29,7 +29,7 @@ pub struct Live {
 impl Live {
     /// The object's ledger action, ignoring its Namespace's annotations.
     pub fn desired_action(&self) -> Option<Action> {
-        translate::translate(self.object.as_ref().ok()?, None)
+        translate::translate(Accepted::default(), self.object.as_ref().ok()?, None, &())
             .ok()?
             .action
     }

@@ -7,7 +7,7 @@ use holdfast_cni::VERSIONS;
 use holdfast_k8s_objects::network::{IPAM_TYPE, Selection, main_plugin};
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::{Kind, Network, Object, Pod};
-use holdfast_k8s_translate::{self as translate, annotations};
+use holdfast_k8s_translate::{self as translate, Accepted, annotations};
 use holdfast_statemachine::{Action, Family, Mode, Name, Range, Rejection, pool_spec};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -480,7 +480,7 @@ fn usable_ranges(pool: &Object) -> Result<Vec<Range>, InvalidPool> {
     if let Some(problem) = translate::check_range_count(pool) {
         return Err(InvalidPool::Field(problem));
     }
-    let translated = translate::translate(pool, None)
+    let translated = translate::translate(Accepted::default(), pool, None, &())
         .map_err(|mut problems| InvalidPool::Field(problems.swap_remove(0)))?;
     let Some(Action::PutPool(put)) = translated.action else {
         return Ok(Vec::new());

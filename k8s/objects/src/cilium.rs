@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use holdfast_statemachine::owner_kind::{EgressOwner, POLICY_PREFIX};
+use holdfast_statemachine::owner_kind::POLICY_PREFIX;
 use holdfast_statemachine::{Name, address};
 use serde::Deserialize;
 use serde_json::Value;
@@ -14,15 +14,6 @@ use super::metadata::null_is_default;
 /// The prefix of the ledger's Egresses for Cilium policies. No Kubernetes object has a colon in its
 /// name.
 pub const EGRESS_PREFIX: &str = POLICY_PREFIX;
-
-/// The policy for which an Egress of the ledger was made: `cilium:POLICY`, or `cilium:POLICY:2` and
-/// so on.
-pub fn policy_name(egress: &str) -> Option<&str> {
-    match EgressOwner::parse(egress) {
-        EgressOwner::CiliumPolicy(policy) => Some(policy),
-        EgressOwner::Egress(_) => None,
-    }
-}
 
 /// A policy of Cilium's egress gateway.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -199,10 +199,6 @@ pub struct ReportedAddress {
     pub interface: Option<Name>,
 }
 
-#[doc(hidden)]
-#[deprecated = "use `ReportedAddress`"]
-pub type ShownAddress = ReportedAddress;
-
 /// One item of [`NETWORK_STATUS`].
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -247,11 +243,5 @@ impl Pod {
             }
         }
         shown
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "use `reported_addresses`"]
-    pub fn shown_addresses(&self) -> Vec<ReportedAddress> {
-        self.reported_addresses()
     }
 }

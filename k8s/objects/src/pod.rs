@@ -77,7 +77,6 @@ impl Pod {
 
 /// How far a Pod has come on its way to readiness.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 #[allow(
     clippy::struct_excessive_bools,
     reason = "they are separate facts of the API"

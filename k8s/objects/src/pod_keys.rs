@@ -9,7 +9,6 @@ use super::pod::is_misspelt_gate;
 
 /// What [`Object`](crate::Object) omits of a Pod, or of the Pod template of a StatefulSet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PodKeys {
     /// The keys of the template's labels. The labels of a Pod are in its metadata.
     pub template_labels: Vec<Name>,

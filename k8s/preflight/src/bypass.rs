@@ -17,7 +17,6 @@ const LEGACY_ROUTING: &str = "bpf.hostLegacyRouting=true";
 
 /// A mode of a CNI that bypasses netfilter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Bypass {
     /// The CNI's name.
     pub cni: &'static str,
@@ -156,19 +155,6 @@ fn check_calico(node: Option<&DaemonSet>, configs: &[DynamicObject]) -> Option<B
         mode: format!("its eBPF data plane ({setting})"),
         remedy: "switch Calico to its iptables or nftables data plane".to_owned(),
     })
-}
-
-/// The modes by which a Cilium in `kube-system` hides Pod traffic from netfilter, if any.
-pub async fn find_cilium_bypass(client: &Client) -> Result<Option<String>, RequestError> {
-    let settings = cilium::get_trusted_config(client)
-        .await?
-        .and_then(|config| config.data);
-    let modes: Vec<_> = settings
-        .iter()
-        .flat_map(list_cilium_modes)
-        .map(|(mode, _)| mode)
-        .collect();
-    Ok((!modes.is_empty()).then(|| modes.join(" and ")))
 }
 
 /// Each mode that is in effect, with the value of Cilium's chart that turns it off. eBPF

@@ -4,7 +4,6 @@ use super::finding::Finding;
 
 /// A finding, and whether it fails preflight.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Check {
     /// The result, and its remedy.
     pub finding: Finding,

@@ -23,12 +23,6 @@ impl Finding {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated = "use `passed`"]
-    pub fn fit(about: impl Into<String>, found: impl Into<String>) -> Finding {
-        Self::passed(about, found)
-    }
-
     /// A check that failed, with its remedy.
     pub fn failed(
         about: impl Into<String>,
@@ -40,16 +34,6 @@ impl Finding {
             found: found.into(),
             todo: Some(todo.into()),
         }
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "use `failed`"]
-    pub fn unfit(
-        about: impl Into<String>,
-        found: impl Into<String>,
-        todo: impl Into<String>,
-    ) -> Finding {
-        Self::failed(about, found, todo)
     }
 
     /// A check whose subject could not be read.

@@ -53,7 +53,7 @@ mod webhooks;
 use holdfast_statemachine::adopt::Mode;
 use kube::Client;
 
-pub use bypass::{Bypass, CniSettings, find_cilium_bypass};
+pub use bypass::{Bypass, CniSettings};
 pub use check::Check;
 pub use claims::{check_claim, find_terminating_claims};
 pub use finding::Finding;

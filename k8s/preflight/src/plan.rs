@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 /// The settings of an install on which its requirements depend. Each names the chart's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 #[allow(
     clippy::struct_excessive_bools,
     reason = "they are independent values of the chart"

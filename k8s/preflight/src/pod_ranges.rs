@@ -8,7 +8,6 @@ use super::cni_objects::list_calico_objects;
 
 /// One range of a CNI.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct PodRange {
     /// As the CNI's object has it.
     pub cidr: String,

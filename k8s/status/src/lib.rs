@@ -53,16 +53,10 @@ pub use pool::{
     pool_entries,
 };
 pub use realised::{Realisation, Realisations, Realised, TrafficFault, realised_status};
-#[doc(hidden)]
-#[deprecated = "use `LedgerRevision`"]
-pub use reservation::LedgerRevision as ShownRevision;
 pub use reservation::{
     LedgerRevision, ReservationStatus, ReservedBlock, RetainedOrdinals, Times, cut_message,
     reservation_status, shows_reservation,
 };
-#[doc(hidden)]
-#[deprecated = "use `differs_only_in_pruned_count`"]
-pub use selected_pods::differs_only_in_pruned_count as lacks_only_pruned_count;
 pub use selected_pods::{differs_only_in_pruned_count, pruned_count, put_selected_pods};
 pub use shape::{
     Condition, EgressAddress, EgressStatus, ExternalIpPoolStatus, Holdfast, IpAddressState,

@@ -469,7 +469,7 @@ pub fn shows_reservation(there: &Value, wanted: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use holdfast_k8s_objects::{Kind, Object};
-    use holdfast_k8s_translate::translate;
+    use holdfast_k8s_translate::{Accepted, translate};
     use holdfast_statemachine::command::{
         Grant, Labels, Owner, OwnerRef, PodOwner, ReleaseGrant, ReleaseReservation,
     };
@@ -490,7 +490,7 @@ mod tests {
 
     fn asked(kind: Kind, object: &Value) -> Action {
         let object = Object::from_value(kind, object).expect("is readable");
-        translate(&object, None)
+        translate(Accepted::default(), &object, None, &())
             .expect("is right")
             .action
             .expect("asks for something")

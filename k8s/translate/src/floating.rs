@@ -43,14 +43,16 @@ pub fn list_requested_pools(pod: &Pod) -> Vec<Name> {
 
 /// The part of a Pod's command that says where it runs.
 pub fn locate_pod(pod: &Pod) -> Float {
-    let mut float = Float::default();
-    float.pod = PodOwner {
-        namespace: pod.metadata.namespace(),
-        name: pod.metadata.name.clone(),
-        uid: uid(Kind::Pod, &pod.metadata),
-        ..PodOwner::default()
+    let mut float = Float {
+        pod: PodOwner {
+            namespace: pod.metadata.namespace(),
+            name: pod.metadata.name.clone(),
+            uid: uid(Kind::Pod, &pod.metadata),
+            ..PodOwner::default()
+        },
+        node: pod.spec.node_name.clone().filter(|node| !node.is_empty()),
+        ..Float::default()
     };
-    float.node = pod.spec.node_name.clone().filter(|node| !node.is_empty());
 
     if !pod.status.needs_sandbox {
         let listed = pod.status.pod_ips.iter();

@@ -56,22 +56,9 @@ pub use ipam_claim::{
 };
 pub use labels::is_suspect_label;
 pub use networks::ObjectLookup;
-#[doc(hidden)]
-#[deprecated = "use `ObjectLookup`"]
-pub use networks::ObjectLookup as Surroundings;
-#[doc(hidden)]
-#[deprecated = "use `PodRequest`"]
-pub use pod::PodRequest as PodWish;
-#[doc(hidden)]
-#[deprecated = "use `pod_request`"]
-pub use pod::pod_request as pod_wish;
-#[doc(hidden)]
-#[deprecated = "use `pod_request_with_networks`"]
-pub use pod::pod_request_with_networks as pod_wish_among;
 pub use pod::{
     PodRequest, Remains, find_ordinal, is_gone as pod_is_gone, member, named_and_used,
-    names_others, pod_request, pod_request_with_networks, remains, requests_address,
-    split_pod_name,
+    names_others, pod_request, remains, requests_address, split_pod_name,
 };
 pub use pod_keys::check_pod_keys;
 pub use pool::check_range_count;
@@ -211,25 +198,10 @@ impl Plan {
 
 /// Translates an object in its Namespace (`None`: one without annotations). A Namespace itself
 /// yields no action.
+///
+/// `accepted` has the values that the ledger last accepted, as fallbacks for invalid annotations.
+/// `lookup` finds the networks that a StatefulSet or a Pod may join.
 pub fn translate(
-    object: &Object,
-    namespace: Option<&Namespace>,
-) -> Result<Translated, Vec<FieldProblem>> {
-    translate_over(Accepted::default(), object, namespace)
-}
-
-/// Like [`translate`], with the values that the ledger last accepted as fallbacks for invalid
-/// annotations.
-pub fn translate_over(
-    accepted: Accepted,
-    object: &Object,
-    namespace: Option<&Namespace>,
-) -> Result<Translated, Vec<FieldProblem>> {
-    translate_among(accepted, object, namespace, &())
-}
-
-/// Like [`translate_over`], with access to the networks that a StatefulSet or a Pod may join.
-pub fn translate_among(
     accepted: Accepted,
     object: &Object,
     namespace: Option<&Namespace>,
@@ -318,7 +290,8 @@ pub fn translate_among(
 
 /// Validates an object on its own, without its Namespace.
 pub fn check(object: &Object) -> Vec<FieldProblem> {
-    translate(object, None).map_or_else(|problems| problems, |translated| translated.unread)
+    translate(Accepted::default(), object, None, &())
+        .map_or_else(|problems| problems, |translated| translated.unread)
 }
 
 /// Translates all objects into commands, in order. Any error fails the whole plan.
@@ -351,7 +324,7 @@ pub fn plan_with_existing_reservations<'a>(
         if plan.keep_if_pools_are_hidden(object, namespace, &lookup) {
             continue;
         }
-        match translate_among(Accepted::default(), object, namespace, &lookup) {
+        match translate(Accepted::default(), object, namespace, &lookup) {
             Ok(Translated {
                 action,
                 further,

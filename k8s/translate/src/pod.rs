@@ -199,12 +199,8 @@ pub struct PodRequest {
 }
 
 /// Reads a Pod's address request from its annotations and its Namespace's.
-pub fn pod_request(pod: &Object, within: &Namespace) -> Result<PodRequest, Vec<FieldProblem>> {
-    pod_request_with_networks(pod, within, &())
-}
-
-/// Like [`pod_request`], with access to the networks that the Pod may join.
-pub fn pod_request_with_networks(
+/// `lookup` finds the networks that the Pod may join.
+pub fn pod_request(
     pod: &Object,
     within: &Namespace,
     lookup: &dyn ObjectLookup,

@@ -254,14 +254,16 @@ pub(super) fn parse_options(
     diagnostics: &mut Diagnostics,
 ) -> PoolOptions {
     let written = &pool.metadata().annotations;
-    let mut options = PoolOptions::default();
-    options.allocation_order = diagnostics.parse_or_fallback(
-        written,
-        annotations::ALLOCATION_ORDER,
-        annotations::parse_allocation_order,
-        None,
-        "the cluster's order",
-    );
+    let mut options = PoolOptions {
+        allocation_order: diagnostics.parse_or_fallback(
+            written,
+            annotations::ALLOCATION_ORDER,
+            annotations::parse_allocation_order,
+            None,
+            "the cluster's order",
+        ),
+        ..PoolOptions::default()
+    };
     if pool.kind() != Kind::ExternalIpPool {
         return options;
     }

@@ -25,7 +25,6 @@ const BLOCKS_MAX: usize = 1_000;
 
 /// The place of one address within its object. Consecutive ordinals of a block sort together.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Slot {
     /// The network of a StatefulSet's reservation: R24.1.
     pub network: Option<Name>,

@@ -11,7 +11,6 @@ const CACHED_MAX: usize = 4;
 
 /// What an answer for an address proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Evidence {
     /// Nothing: its MAC address has ignored unicast requests.
     Cached,

@@ -138,7 +138,7 @@ impl Claim {
             match self.suspects.handle_answer(mac) {
                 Evidence::Cached => {}
                 Evidence::Suspected => self.phase = Claim::PROBING,
-                _ => {
+                Evidence::Conflict => {
                     let mac = format_mac(mac);
                     self.block(format!("address conflict: the host with MAC address {mac} already answers for this IP"), now);
                 }

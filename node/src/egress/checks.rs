@@ -207,23 +207,25 @@ impl Plan<'_> {
         }
     }
 
-    /// The faults that no released field of the health can express.
+    /// The faults that affect only some families or pools.
     pub fn list_scoped_faults(&self, node: &str, settings: &Settings) -> v1::ScopedFaults {
         let faults = settings.faults;
         let without_tunnel = self.checked_pools(node).filter(|pool| {
             check_pool_tunnel(pool, settings).is_err() && self.check_pool(pool, settings).is_ok()
         });
 
-        let mut scoped = v1::ScopedFaults::default();
-        scoped.pools_without_tunnel = without_tunnel.map(|pool| pool.name.clone()).collect();
-        scoped.tunnel = faults
-            .find(Scope::Tunnel)
-            .map(String::from)
-            .unwrap_or_default();
-        scoped.ips = faults
-            .list_ips()
-            .map(|(address, why)| (address.to_string(), why.to_owned()))
-            .collect();
+        let mut scoped = v1::ScopedFaults {
+            pools_without_tunnel: without_tunnel.map(|pool| pool.name.clone()).collect(),
+            tunnel: faults
+                .find(Scope::Tunnel)
+                .map(String::from)
+                .unwrap_or_default(),
+            ips: faults
+                .list_ips()
+                .map(|(address, why)| (address.to_string(), why.to_owned()))
+                .collect(),
+            ..v1::ScopedFaults::default()
+        };
 
         // A static IP has no pool, whose check would report this.
         let guests = self

@@ -72,9 +72,11 @@ impl Plan<'_> {
             ];
 
             for message in messages.into_iter().flatten() {
-                let mut warning = v1::FloatingWarning::default();
-                warning.address = address.to_string();
-                warning.message = message;
+                let warning = v1::FloatingWarning {
+                    address: address.to_string(),
+                    message,
+                    ..v1::FloatingWarning::default()
+                };
                 warnings.push(warning);
             }
         }

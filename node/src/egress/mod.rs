@@ -81,6 +81,6 @@ mod witness;
 
 pub use cleanup::cleanup;
 pub use cold_start::ColdStart;
-pub use options::{FloatingOptions, GatewayOptions};
+pub use options::GatewayOptions;
 pub use state::State;
 pub use threads::run;

@@ -31,6 +31,11 @@ pub struct GatewayOptions {
     pub keeps_source_ports: bool,
     /// The lease that a stopping agent leaves to its successor. With zero, it releases its IPs.
     pub restart_lease: Duration,
+    /// Whether floating IPs outlast a crashed or cut-off agent by 40 s.
+    pub has_long_lease: bool,
+    /// Whether that lease lasts five minutes for a restart. Otherwise `restart_lease` applies to
+    /// floating IPs too.
+    pub has_long_restart_lease: bool,
     /// The UDP port of the tunnel, the same on all Nodes.
     pub tunnel_port: u16,
     /// The tunnel's VXLAN network identifier, the same on all Nodes.
@@ -43,26 +48,6 @@ pub struct GatewayOptions {
     pub rule_priority: u32,
     /// The priority of the prerouting chain. DNAT has -100, and must come first.
     pub hook_priority: i32,
-}
-
-/// The configuration of a Node's floating IPs.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct FloatingOptions {
-    /// Whether they outlast a crashed or cut-off agent by 40 s. That is the default.
-    pub has_long_lease: bool,
-    /// Whether that lease lasts five minutes for a restart. By default,
-    /// [`GatewayOptions::restart_lease`] applies to them too.
-    pub has_long_restart_lease: bool,
-}
-
-impl Default for FloatingOptions {
-    fn default() -> FloatingOptions {
-        FloatingOptions {
-            has_long_lease: true,
-            has_long_restart_lease: false,
-        }
-    }
 }
 
 /// A class of routes. Each has a packet mark, and all but `DIRECT` and `BRIDGED` have a routing

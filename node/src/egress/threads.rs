@@ -14,7 +14,7 @@ use super::cold_start::ColdStart;
 use super::data_plane::{Channels, DataPlane, Event};
 use super::failpoints::Failpoints;
 use super::fence::{CommittedFence, DesiredFence, Fence, Writer};
-use super::options::{FloatingOptions, GatewayOptions};
+use super::options::GatewayOptions;
 use super::peers::Peers;
 use super::runtime::Runtime;
 use super::session::Session;
@@ -31,7 +31,6 @@ use crate::netlink::{monitor, neighbours};
 /// shutdown.
 pub async fn run(
     options: GatewayOptions,
-    floating: FloatingOptions,
     controller: Arc<Controller>,
     run_dir: PathBuf,
     cold_start: ColdStart,
@@ -101,7 +100,6 @@ pub async fn run(
         let stop = stop_receiver;
         let mut session = Session::new(
             options,
-            floating,
             fence,
             witness,
             failpoints.clone(),

@@ -132,7 +132,6 @@ pub(crate) struct Handover {
 
 /// Whether a replica is fit to lead, at one moment.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Fitness {
     unit_ms: u64,
     pub(crate) vitals: Vitals,
@@ -160,11 +159,13 @@ pub(super) fn assess(inputs: &Inputs) -> Fitness {
 
     let to_millis =
         |timed: Option<&(Operation, Duration)>| timed.map_or(0, |(_, time)| millis(*time));
-    let mut vitals = Vitals::default();
-    vitals.oldest_operation_ms = to_millis(blocking().next());
-    vitals.longest_delay_ms = to_millis(delays.first());
-    vitals.repeated_delay_ms = to_millis(repeated);
-    vitals.api_server_silence_ms = inputs.api_server_silence.map(millis);
+    let mut vitals = Vitals {
+        oldest_operation_ms: to_millis(blocking().next()),
+        longest_delay_ms: to_millis(delays.first()),
+        repeated_delay_ms: to_millis(repeated),
+        api_server_silence_ms: inputs.api_server_silence.map(millis),
+        ..Vitals::default()
+    };
     if inputs.awaits_api_server {
         // Leaders of every release take a shorter silence for a contact.
         vitals.api_server_silence_ms = vitals

@@ -17,7 +17,6 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of one round of [`MemberRepair`](crate::MemberRepair).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RepairRound {
     /// The name and the new ID of the member that was replaced.
     pub replaced: Option<(String, NodeId)>,

@@ -280,7 +280,7 @@ fn cluster_exists_error(replica: &Replica, answer: &pb::IdentifyResponse) -> Boo
 }
 
 fn check_own_objection(replica: &Replica) -> Result<(), BootstrapError> {
-    let objection = replica.options.lock().bootstrap_objection.clone();
+    let objection = replica.bootstrap_objection.lock().clone();
     objection.map(BootstrapError::Retry).map_or(Ok(()), Err)
 }
 

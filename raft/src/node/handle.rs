@@ -11,7 +11,6 @@ use holdfast_statemachine::{Change, Command, Ledger, Rejection, Revision, Store}
 use openraft::ServerState;
 use tokio::sync::watch;
 
-use super::start_options::StartOptions;
 use crate::config::{MESSAGE_BYTES_MAX, NodeConfig};
 use crate::error::{Error, MemberError, ProposeError, ReadError};
 use crate::log::Segment;
@@ -50,32 +49,10 @@ impl Node {
     /// again.
     #[inline(never)]
     pub fn start(config: NodeConfig) -> BoxFuture<'static, Result<Node, Error>> {
-        Node::start_with(config, StartOptions::default())
-    }
-
-    /// As [`start`](Node::start), but data that belongs to a removed member is set aside, and the
-    /// replica starts empty.
-    #[inline(never)]
-    pub fn start_with_self_repair(config: NodeConfig) -> BoxFuture<'static, Result<Node, Error>> {
-        Node::start_with(
-            config,
-            StartOptions {
-                has_self_repair: true,
-                ..StartOptions::default()
-            },
-        )
-    }
-
-    /// As [`start`](Node::start), with options.
-    #[inline(never)]
-    pub fn start_with(
-        config: NodeConfig,
-        options: StartOptions,
-    ) -> BoxFuture<'static, Result<Node, Error>> {
         Box::pin(async move {
-            let error = match Node::open(config.clone(), options.clone()).await {
+            let error = match Node::open(config.clone()).await {
                 Err(error)
-                    if options.has_self_repair
+                    if config.has_self_repair
                         && !matches!(error, Error::Config { .. } | Error::InUse { .. }) =>
                 {
                     error
@@ -84,7 +61,7 @@ impl Node {
             };
 
             match obsolete_data::set_aside_if_removed(&config).await {
-                Ok(true) => Node::open(config, options).await,
+                Ok(true) => Node::open(config).await,
                 Ok(false) => Err(error),
                 Err(cause) => {
                     tracing::warn!(%cause, "cannot check or set aside the data directory");
@@ -94,15 +71,14 @@ impl Node {
         })
     }
 
-    /// Replaces or withdraws [`StartOptions::bootstrap_objection`].
+    /// Replaces or withdraws [`NodeConfig::bootstrap_objection`].
     pub fn set_bootstrap_objection(&self, objection: Option<String>) {
-        self.replica.options.lock().bootstrap_objection = objection;
+        *self.replica.bootstrap_objection.lock() = objection;
     }
 
-    async fn open(config: NodeConfig, options: StartOptions) -> Result<Node, Error> {
+    async fn open(config: NodeConfig) -> Result<Node, Error> {
         let opened = tokio::task::spawn_blocking(move || Replica::open(config)).await;
         let (replica, group) = opened.map_err(|error| Error::Store(error.to_string()))??;
-        *replica.options.lock() = options;
         let replica = Arc::new(replica);
         let (sender, revision) = watch::channel(replica.applied.borrow().revision);
         let mut applied = replica.applied.clone();

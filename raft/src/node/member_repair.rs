@@ -8,7 +8,6 @@ use super::handle::Node;
 use crate::membership::{RepairPlanner, RepairRound, repair_members};
 
 /// Replaces members that have come back empty, one at a time, while its replica leads.
-#[non_exhaustive]
 pub struct MemberRepair {
     node: Node,
     planner: RepairPlanner,

@@ -27,9 +27,7 @@ mod reachability;
 pub(crate) mod replica;
 pub(crate) mod restore;
 pub(crate) mod running;
-pub(crate) mod start_options;
 mod startup;
 
 pub use handle::Node;
 pub use member_repair::MemberRepair;
-pub use start_options::StartOptions;

@@ -420,7 +420,7 @@ impl pb::peer_server::Peer for PeerService {
             empty: replica.log.is_unused(),
             former: replica.previous_members.0.iter().copied().collect(),
             is_starting: replica.running().is_none(),
-            bootstrap_objection: replica.options.lock().bootstrap_objection.clone(),
+            bootstrap_objection: replica.bootstrap_objection.lock().clone(),
             build: Some(wire::encode_own_build()),
             membership: wire::encode_membership(&replica.membership())
                 .map_err(|error| Status::internal(error.to_string()))?

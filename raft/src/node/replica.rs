@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::running::Running;
-use super::start_options::StartOptions;
 use crate::config::NodeConfig;
 use crate::divergence::{Checkpoints, Marks, ensure_not_diverged};
 use crate::election::LeaderContact;
@@ -44,8 +43,9 @@ pub(crate) type UnreachablePeers = BTreeMap<(String, String), String>;
 
 /// A replica's state, shared by the handle, the peer service and the bootstrap task.
 pub(crate) struct Replica {
-    pub(crate) options: parking_lot::Mutex<StartOptions>,
     pub(crate) config: NodeConfig,
+    /// Starts as [`NodeConfig::bootstrap_objection`].
+    pub(crate) bootstrap_objection: parking_lot::Mutex<Option<String>>,
     pub(crate) identity: Identity,
     pub(crate) previous_members: PreviousMembers,
     pub(crate) log: LogStore,
@@ -149,7 +149,7 @@ impl Replica {
 
         let lifecycle = Lifecycle::default();
         let replica = Replica {
-            options: parking_lot::Mutex::default(),
+            bootstrap_objection: config.bootstrap_objection.clone().into(),
             transfers: Arc::default(),
             peers,
             unreachable_peers: Mutex::default(),

@@ -272,7 +272,7 @@ impl Remains {
                 .and_then(|()| self.store.begin_snapshot().write_to(&part.path))
         } else {
             self.store
-                .write_restored_at(&part.path, &position, raise, wall_clock_ms())
+                .write_restored(&part.path, &position, raise, wall_clock_ms())
         };
         let info = info.map_err(failed)?;
         let file = self

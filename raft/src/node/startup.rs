@@ -474,7 +474,7 @@ impl Startup<'_> {
             timeout: replica.config.timings.election_max,
             window: replica.rollback_window.clone(),
             bootstrap_version: read_bootstrap_version(&replica.config.data_dir),
-            initial_order: replica.options.lock().allocation_order,
+            initial_order: replica.config.allocation_order,
         };
         Housekeeping {
             snapshots: self.build_snapshot_schedule(),

@@ -83,10 +83,4 @@ impl Caller {
             }
         }))
     }
-
-    #[doc(hidden)]
-    #[deprecated = "use `check_node_access`"]
-    pub fn may_ask_about(&self, node: Option<&str>) -> Result<(), Status> {
-        self.check_node_access(node)
-    }
 }

@@ -14,7 +14,7 @@ mod caller;
 mod guard;
 mod role;
 
-pub use bindings::{Bindings, BindingsError};
+pub use bindings::Bindings;
 pub use caller::Caller;
 pub use guard::Guard;
 pub use role::Role;

@@ -153,30 +153,11 @@ fn parse_otlp_endpoint(text: &str) -> Result<String, BadCollector> {
 
 impl Flags {
     /// Fills the unset options from the configuration file, if there is one.
-    pub(crate) fn fill_from_file(mut self) -> Result<Flags, Error> {
+    fn fill_from_file(mut self) -> Result<Flags, Error> {
         match self.config.take() {
             Some(path) => Ok(self.merge_with_file(read_file(&path)?)),
             None => Ok(self),
         }
-    }
-
-    pub(crate) fn writes_records(&self) -> bool {
-        self.write_records.unwrap_or(true)
-    }
-
-    pub(crate) fn ignores_cni_bypass(&self) -> bool {
-        self.ignore_cni_bypass.unwrap_or(false)
-    }
-
-    pub(crate) fn parse_allocation_order(&self) -> Result<Option<AllocationOrder>, Error> {
-        self.allocation_order
-            .as_deref()
-            .map(|text| parse_option("allocation-order", text, AllocationOrder::parse))
-            .transpose()
-    }
-
-    pub(crate) fn has_self_repair(&self) -> bool {
-        self.self_repair.unwrap_or(false)
     }
 
     fn into_config(self) -> Result<Config, Error> {
@@ -211,6 +192,7 @@ impl Flags {
         let mut node = NodeConfig::new(name, data_dir, advertise.as_str());
         node.initial_members = self.parse_initial_members()?;
         node.connect = Connect::resolving(self.parse_static_hosts()?);
+        node.has_self_repair = self.self_repair.unwrap_or(false);
         let must_persist = self.require_persistent_storage.unwrap_or(false);
         node.ephemeral_storage = if must_persist {
             EphemeralStorage::Refuse
@@ -249,6 +231,7 @@ impl Flags {
             .transpose()?;
 
         let kubernetes = self.bridge_options()?;
+        node.allocation_order = self.parse_allocation_order()?;
         let security = self.security_config(&listen, &node)?;
         let archive = self.archive()?;
         self.clone().apply_limits_and_timings(&mut node)?;
@@ -268,6 +251,19 @@ impl Flags {
             archive,
             without_effect: self.ignored_option_warnings(),
         })
+    }
+
+    /// In mode `antrea`, Antrea's order applies.
+    fn parse_allocation_order(&self) -> Result<Option<AllocationOrder>, Error> {
+        let order = self
+            .allocation_order
+            .as_deref()
+            .map(|text| parse_option("allocation-order", text, AllocationOrder::parse))
+            .transpose()?;
+        if self.resolve_mode()? == Some(Mode::Antrea) {
+            return Ok(None);
+        }
+        Ok(order)
     }
 
     /// Clap has checked the paths of flags and variables, but not those of the file.
@@ -487,6 +483,9 @@ impl Flags {
             pace_tenants: self.pace_tenants.unwrap_or(false),
             recheck_period,
             gateway: None,
+            has_read_only_records: !self.write_records.unwrap_or(true),
+            ignores_cni_bypass: self.ignore_cni_bypass.unwrap_or(false),
+            volume: None,
         }))
     }
 

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use holdfast_api::client::ANY_SNAPSHOT_HEADER;
 use holdfast_api::tls::Credentials;
 use holdfast_api::v1;
 use holdfast_api::v1::cluster_server::Cluster as Service;
@@ -586,10 +585,7 @@ impl<R: Replica> Service for ClusterService<R> {
         let failed =
             |error: std::io::Error| Status::internal(format!("cannot read the snapshot: {error}"));
 
-        let accepts_any_version = request.metadata().contains_key(ANY_SNAPSHOT_HEADER);
-        let parts = stream_backup(path, accepts_any_version)
-            .await
-            .map_err(failed)?;
+        let parts = stream_backup(path).await.map_err(failed)?;
         let parts = parts.map(move |part| {
             part.map(|data| v1::SnapshotSaveResponse { data })
                 .map_err(failed)

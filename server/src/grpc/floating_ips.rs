@@ -217,14 +217,14 @@ fn apply_verdict(
         };
     }
 
-    if let Err(why) = &verdict.grant {
+    if let Some(cause) = &verdict.grant_cause {
         let row = Row {
             uid: None,
             set: find_stateful_set(ledger, &pod.namespace, &pod.name),
             node: verdict.node.clone(),
             pools: verdict.pools.clone(),
             state: State::Waiting,
-            reason: why.clone(),
+            reason: cause.to_string(),
         };
         rows.insert(key(None), row);
     }
@@ -260,13 +260,15 @@ fn matches_subject((namespace, pod, address): &RowKey, row: &Row, subject: &Subj
 }
 
 fn encode_row((namespace, pod, address): &RowKey, row: Row) -> v1::FloatingIpStatus {
-    let mut item = v1::FloatingIpStatus::default();
-    item.address = address.to_message().unwrap_or_default();
-    item.namespace = namespace.to_message();
-    item.pod = pod.to_message();
-    item.stateful_set = row.set.to_message().unwrap_or_default();
-    item.node = row.node.to_message().unwrap_or_default();
-    item.pools = row.pools.to_message();
+    let mut item = v1::FloatingIpStatus {
+        address: address.to_message().unwrap_or_default(),
+        namespace: namespace.to_message(),
+        pod: pod.to_message(),
+        stateful_set: row.set.to_message().unwrap_or_default(),
+        node: row.node.to_message().unwrap_or_default(),
+        pools: row.pools.to_message(),
+        ..v1::FloatingIpStatus::default()
+    };
     row.state.name().clone_into(&mut item.state);
     item.reason = row.reason;
     item

@@ -60,7 +60,6 @@ use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic_health::server::HealthReporter;
 
-pub use crate::auth as access;
 use crate::threads::Threads;
 use agents::{AgentService, LastSeen};
 use calling_agents::CallingAgents;
@@ -80,9 +79,6 @@ use same_cluster::SameCluster;
 pub use security::Security;
 pub(crate) use set_aside::count_set_aside_addresses;
 pub use transport::ServeError;
-#[doc(hidden)]
-#[deprecated = "use `LedgerStats`"]
-pub use usage::LedgerStats as Census;
 pub use usage::{LedgerStats, Waiters};
 
 /// How long in-flight RPCs may continue after shutdown begins.

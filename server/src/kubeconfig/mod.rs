@@ -45,12 +45,6 @@ impl Kubeconfig {
         self.build_client(true).await
     }
 
-    #[doc(hidden)]
-    #[deprecated = "use `retrying_client`"]
-    pub async fn patient_client(&self) -> Result<Client, Error> {
-        self.retrying_client().await
-    }
-
     async fn build_client(&self, retries: bool) -> Result<Client, Error> {
         let client = async {
             let (mut config, proxy_url) = self.load_config().await?;

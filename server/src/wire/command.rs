@@ -218,10 +218,12 @@ fn parse_pool(message: v1::PutPool, options: PoolOptions) -> Result<Action, Inva
 }
 
 fn parse_pool_with_options(message: v1::PutPoolWithOptions) -> Result<Action, Invalid> {
-    let mut options = PoolOptions::default();
-    options.is_floating = message.floating;
-    options.allocation_order =
-        Wire::from_message(message.allocation_order).within("allocation_order")?;
+    let options = PoolOptions {
+        is_floating: message.floating,
+        allocation_order: Wire::from_message(message.allocation_order)
+            .within("allocation_order")?,
+        ..PoolOptions::default()
+    };
     parse_pool(required("put", message.put)?, options).within("put")
 }
 

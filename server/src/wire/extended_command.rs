@@ -73,13 +73,15 @@ fn add_peer_source(action: Action, text: &str) -> Result<Action, Invalid> {
 }
 
 fn encode_float(float: &Float) -> v1::PutFloatingPod {
-    let mut message = v1::PutFloatingPod::default();
-    message.pod = Some(Owner::Pod(float.pod.clone()).to_message());
-    message.pools = float.pools.to_message();
-    message.addresses = float.addresses.to_message();
-    message.node = float.node.to_message();
-    message.pod_ips = float.pod_ips.to_message();
-    message.sandbox = float.sandbox.to_message();
+    let mut message = v1::PutFloatingPod {
+        pod: Some(Owner::Pod(float.pod.clone()).to_message()),
+        pools: float.pools.to_message(),
+        addresses: float.addresses.to_message(),
+        node: float.node.to_message(),
+        pod_ips: float.pod_ips.to_message(),
+        sandbox: float.sandbox.to_message(),
+        ..v1::PutFloatingPod::default()
+    };
 
     if let Some(identity) = &float.identity {
         message.identity = Some(identity.name.to_message());
@@ -93,13 +95,15 @@ fn parse_float(message: v1::PutFloatingPod) -> Result<Float, Invalid> {
         return Err(Invalid::new("pod.namespace", "", "a value"));
     };
 
-    let mut float = Float::default();
-    float.pod = pod;
-    float.pools = Wire::from_message(message.pools).within("pools")?;
-    float.addresses = Wire::from_message(message.addresses).within("addresses")?;
-    float.node = Wire::from_message(message.node).within("node")?;
-    float.pod_ips = Wire::from_message(message.pod_ips).within("pod_ips")?;
-    float.sandbox = Wire::from_message(message.sandbox).within("sandbox")?;
+    let mut float = Float {
+        pod,
+        pools: Wire::from_message(message.pools).within("pools")?,
+        addresses: Wire::from_message(message.addresses).within("addresses")?,
+        node: Wire::from_message(message.node).within("node")?,
+        pod_ips: Wire::from_message(message.pod_ips).within("pod_ips")?,
+        sandbox: Wire::from_message(message.sandbox).within("sandbox")?,
+        ..Float::default()
+    };
 
     if let Some(identity) = message.identity {
         let name = Name::from_message(identity).within("identity")?;

@@ -12,7 +12,6 @@ use crate::{Name, PoolId};
 
 /// The outcome for one item of a `SetAsideFor` with the reason `Record`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RecordVerdict {
     /// It sets the address aside.
     Followed,

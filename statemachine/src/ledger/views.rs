@@ -143,12 +143,6 @@ impl Ledger {
         carried
     }
 
-    #[doc(hidden)]
-    #[deprecated = "use `egress_ips_on`"]
-    pub fn carried(&self, node: &Name) -> Vec<IpAddr> {
-        self.egress_ips_on(node)
-    }
-
     /// How many egress IPs a Node hosts, and its capacity. `None` if the Node is not declared.
     pub fn load(&self, node: &Name) -> Option<(u32, u32)> {
         self.scheduler()

@@ -251,12 +251,6 @@ impl Ledger {
             .collect()
     }
 
-    #[doc(hidden)]
-    #[deprecated = "use `list_held_withheld`"]
-    pub fn held_though_withheld(&self, action: &Action) -> Vec<(IpAddr, Holder, Withheld)> {
-        self.list_held_withheld(action)
-    }
-
     /// Declares a pool, and replaces its excluded ranges and its options: R25.6, R25.7, R28.2.
     pub(super) fn put_extended_pool(
         &mut self,

@@ -201,12 +201,6 @@ impl Scheduler {
         homeless.into_iter().map(|order| order.ip).collect()
     }
 
-    #[doc(hidden)]
-    #[deprecated = "use `unassigned`"]
-    pub fn homeless(&self) -> Vec<IpAddr> {
-        self.unassigned()
-    }
-
     /// How many addresses have no Node.
     pub fn unassigned_count(&self) -> usize {
         self.rings
@@ -214,12 +208,6 @@ impl Scheduler {
             .map(|(_, ring)| ring.unassigned.len())
             .sum::<usize>()
             + self.unpooled.len()
-    }
-
-    #[doc(hidden)]
-    #[deprecated = "use `unassigned_count`"]
-    pub fn homeless_count(&self) -> usize {
-        self.unassigned_count()
     }
 
     /// The ids of the addresses on a Node, in order.

@@ -24,7 +24,6 @@ mod chunks;
 mod compact;
 mod copy;
 mod disk;
-mod envelope;
 mod error;
 mod feed;
 pub mod first_format;
@@ -59,9 +58,6 @@ use parking_lot::{Mutex, RwLock};
 
 pub use error::StoreError;
 pub use history::Search;
-#[doc(hidden)]
-#[deprecated = "use `SearchKey`"]
-pub use interval::SearchKey as Whose;
 pub use interval::{Edge, Interval, SearchKey, Subject};
 pub use key::{decode_key, encode_key};
 pub use kind_digests::KindDigests;

@@ -164,12 +164,6 @@ impl Store {
     pub fn mark_corrupt(&self, why: &StoreError) -> Result<(), StoreError> {
         write_current(&self.dir, &why.to_string())
     }
-
-    #[doc(hidden)]
-    #[deprecated = "use `mark_corrupt`"]
-    pub fn condemn(&self, why: &StoreError) -> Result<(), StoreError> {
-        self.mark_corrupt(why)
-    }
 }
 
 fn take_lock(dir: &Path) -> Result<File, StoreError> {

@@ -14,7 +14,6 @@ const MEMORY: Duration = Duration::from_secs(30);
 
 /// An operation of a replica that can hang.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Operation {
     /// One lookup in sled.
     ReadStore,
@@ -63,7 +62,6 @@ impl Operation {
 /// The running operations of a replica, and its recent delays. Clones share the state, whose lock
 /// is never held during an operation.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Operations {
     state: Arc<Mutex<State>>,
     /// Whether all operations through this handle count as [`Operation::CompactStore`].
@@ -87,7 +85,6 @@ struct Delay {
 /// An operation in progress. Dropping this ends it.
 #[derive(Debug)]
 #[must_use]
-#[non_exhaustive]
 pub struct OperationGuard {
     state: Arc<Mutex<State>>,
     id: u64,

@@ -16,22 +16,12 @@ use crate::row::{AdoptionRow, Clock, PlacementRow, Stamp};
 use crate::{Key, Millis, Revision, Row, Tables};
 
 impl Store {
-    /// [`Store::write_restored_at`], for a caller without a clock: the gap ends where it begins.
-    pub fn write_restored(
-        &self,
-        path: &Path,
-        position: &[u8],
-        raise: u64,
-    ) -> Result<SnapshotInfo, StoreError> {
-        self.write_restored_at(path, position, raise, 0)
-    }
-
     /// Writes a snapshot of this ledger at another position, with a revision that is higher by
     /// `raise` or a little more. Its history has a gap from the ledger's time until `now`.
     ///
     /// A feed cannot have a gap, so this store's changes are first moved to its audit trail.
     /// Nothing else may write to the store meanwhile.
-    pub fn write_restored_at(
+    pub fn write_restored(
         &self,
         path: &Path,
         position: &[u8],
@@ -207,7 +197,7 @@ mod tests {
         apply(&store, node("stored-in-parts", 60, true));
         let file = dir.path().join("snapshot");
         let revision = store
-            .write_restored(&file, b"2", 1_000_000_000)
+            .write_restored(&file, b"2", 1_000_000_000, 0)
             .expect("it is written")
             .revision;
         assert!(revision >= 1_000_000_003);

@@ -1,7 +1,6 @@
 //! Snapshot files: all rows and the history at one log entry. `raft/FORMATS.md` specifies every
 //! byte.
 //!
-//! Every reader here also accepts a snapshot in an [`Envelope`].
+//! Every reader here also accepts a snapshot in an envelope.
 
-pub use super::envelope::Envelope;
 pub use super::snapshot_file::{SYNC_BYTES, SnapshotInfo, info, verify, verify_checksums};

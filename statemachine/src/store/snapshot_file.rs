@@ -4,7 +4,8 @@
 //! own checksum, which locates corruption. The trailer has a hash of everything before it, which
 //! detects missing, duplicated or reordered blocks. `raft/FORMATS.md` specifies every byte.
 //!
-//! Every reader here also accepts a snapshot in an envelope, which `envelope` writes.
+//! Every reader here also accepts a snapshot in an envelope, as 0.4.0 to 0.7.0 sent backups to
+//! some clients. An envelope is itself a snapshot file, whose records have the bytes of the real one.
 
 use std::fs::{self, File};
 use std::io::{BufReader, BufWriter, Read, Write};
@@ -24,19 +25,19 @@ use crate::{Revision, Rules};
 
 /// Every file begins with this. It never changes: the version of the format is in the frame of the
 /// header.
-pub(super) const MAGIC: &[u8; 12] = b"HOLDFAST0001";
-pub(super) const HEADER: u8 = b'H';
-pub(super) const RECORDS: u8 = b'R';
-pub(super) const TRAILER: u8 = b'T';
+const MAGIC: &[u8; 12] = b"HOLDFAST0001";
+const HEADER: u8 = b'H';
+const RECORDS: u8 = b'R';
+const TRAILER: u8 = b'T';
 /// The cluster version in an envelope's header. No ledger has it.
-pub(super) const ENVELOPE_VERSION: Rules = 0;
+const ENVELOPE_VERSION: Rules = 0;
 /// The header of a block: its tag, the length of its payload, and the CRC-32 of both and of the
 /// payload.
-pub(super) const BLOCK_HEADER_BYTES: usize = 9;
+const BLOCK_HEADER_BYTES: usize = 9;
 /// Where the header's value begins in a file.
 pub(super) const HEADER_AT: usize = MAGIC.len() + BLOCK_HEADER_BYTES;
 /// A block of records is written when it has this many bytes.
-pub(super) const BLOCK_BYTES: usize = 64 * 1024;
+const BLOCK_BYTES: usize = 64 * 1024;
 /// The most bytes of a payload. A block is at most one record longer than [`BLOCK_BYTES`], and the
 /// size of requests bounds the key of that record.
 const BLOCK_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -55,7 +56,7 @@ pub struct SnapshotInfo {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Trailer {
+struct Trailer {
     /// The number of records in all blocks.
     pub(super) records: u64,
     /// XXH3-128 of all bytes before the trailer's block.
@@ -266,7 +267,7 @@ impl BlockWriter {
     }
 }
 
-pub(super) fn block_header(tag: u8, payload: &[u8]) -> [u8; BLOCK_HEADER_BYTES] {
+fn block_header(tag: u8, payload: &[u8]) -> [u8; BLOCK_HEADER_BYTES] {
     let length = u32::try_from(payload.len()).expect("a block is below BLOCK_BYTES_MAX");
     let mut header = [tag; BLOCK_HEADER_BYTES];
     header[1..5].copy_from_slice(&length.to_le_bytes());

@@ -1,19 +1,17 @@
 //! Data written by a newer build is refused and left unchanged, and the error names both versions.
 
 use std::fs;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_statemachine::codec::{self, CodecError, Kind};
-use holdfast_statemachine::command::RaiseRules;
 use holdfast_statemachine::rules::NEWEST;
-use holdfast_statemachine::snapshot::{self, Envelope, SnapshotInfo};
+use holdfast_statemachine::snapshot::{self, SnapshotInfo};
 use holdfast_statemachine::store::Meta;
-use holdfast_statemachine::{Action, PoolKind, Store, StoreError};
+use holdfast_statemachine::{PoolKind, Store, StoreError};
 
 use crate::damage::{grant_key, make, of_version, tamper};
-use crate::fixture::{apply_all, entry, grant, open, options, put_pool};
+use crate::fixture::{apply_all, entry, open, options, put_pool};
 
 /// Where the store's own record is.
 const META: [u8; 1] = [0];
@@ -161,60 +159,6 @@ fn a_snapshot_of_a_newer_build_is_refused() {
     );
     assert!(store.install(&file).is_err());
     assert_eq!(store.check().unwrap(), before);
-}
-
-#[test]
-fn an_envelope_yields_its_snapshot_only_if_it_is_intact() {
-    let root = tempfile::tempdir().unwrap();
-    let dir = root.path().join("state");
-    make(&dir);
-    let store = Arc::new(open(&dir));
-    let plain = root.path().join("plain");
-    store.begin_snapshot().write_to(&plain).unwrap();
-    assert!(
-        Envelope::wrap(&plain).unwrap().is_none(),
-        "a rollback may need a snapshot of an earlier version"
-    );
-
-    apply_all(
-        &store,
-        &[entry(
-            200,
-            vec![Action::RaiseRules(RaiseRules { to: NEWEST })],
-        )],
-    );
-    let entries: Vec<_> = (201..1_000)
-        .map(|n| entry(n, vec![grant(&format!("owner-{n}"), 0)]))
-        .collect();
-    apply_all(&store, &entries);
-    let info = store.begin_snapshot().write_to(&plain).unwrap();
-    let mut bytes = Vec::new();
-    Envelope::wrap(&plain)
-        .unwrap()
-        .expect("it needs one")
-        .read_to_end(&mut bytes)
-        .unwrap();
-
-    let wrapped = root.path().join("wrapped");
-    fs::write(&wrapped, &bytes).unwrap();
-    let other = Arc::new(open(&root.path().join("other")));
-    assert_eq!(other.install(&wrapped).unwrap(), info);
-    assert_eq!(other.check().unwrap(), store.meta());
-
-    let flip = |at: usize| [&bytes[..at], &[!bytes[at]], &bytes[at + 1..]].concat();
-    let last = bytes.len() - 1;
-    for damaged in [
-        flip(30),
-        flip(last / 2),
-        flip(last),
-        bytes[..last].to_vec(),
-        [&bytes[..], &[0]].concat(),
-    ] {
-        fs::write(&wrapped, damaged).unwrap();
-        assert!(
-            snapshot::verify(&wrapped).is_err() && snapshot::verify_checksums(&wrapped).is_err()
-        );
-    }
 }
 
 #[test]

@@ -85,7 +85,7 @@ impl Log {
 
     fn restore(&self, file: &Path, now: u64) {
         self.0
-            .write_restored_at(file, b"restored", 1_000_000, now)
+            .write_restored(file, b"restored", 1_000_000, now)
             .unwrap();
         self.0.install(file).unwrap();
         self.0.check().unwrap();

@@ -206,8 +206,10 @@ impl Api {
     /// the status.
     pub fn build_commands(&self, ledger: &Ledger) -> Vec<Action> {
         let tables = ledger.tables();
-        let mut options = PoolOptions::default();
-        options.is_floating = self.floating.exists;
+        let options = PoolOptions {
+            is_floating: self.floating.exists,
+            ..PoolOptions::default()
+        };
 
         let mut actions = vec![Action::pool_with_options(pool(), Vec::new(), options)];
         for (name, row) in tables

@@ -157,16 +157,17 @@ fn adopt_reservation() -> Action {
 fn build_float(ordinal: u8, pod: &FloatingPod) -> Float {
     let Reserve { id, spec, .. } = build_reservation();
 
-    let mut float = Float::default();
-    float.pod = PodOwner {
-        namespace: NAMESPACE.into(),
-        name: pod.name.clone(),
-        uid: pod.uid.clone(),
-        ordinal: Some((id, ordinal.into())),
-        ..PodOwner::default()
-    };
-    float.pools = spec.pools;
-    float.node = Some(format!("n{}", pod.node).into());
-    float.pod_ips = pod.ip.into_iter().collect();
-    float
+    Float {
+        pod: PodOwner {
+            namespace: NAMESPACE.into(),
+            name: pod.name.clone(),
+            uid: pod.uid.clone(),
+            ordinal: Some((id, ordinal.into())),
+            ..PodOwner::default()
+        },
+        pools: spec.pools,
+        node: Some(format!("n{}", pod.node).into()),
+        pod_ips: pod.ip.into_iter().collect(),
+        ..Float::default()
+    }
 }

@@ -8,8 +8,8 @@ use holdfast_api::gateway::parse_first_boot;
 use holdfast_api::v1;
 use holdfast_egress::Hello;
 use holdfast_egress::engine::StreamOutput;
+use holdfast_node::GatewayOptions;
 use holdfast_node::simulated::{Boot, Effect, Process, Stimulus};
-use holdfast_node::{FloatingOptions, GatewayOptions};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 use rand::RngExt;
@@ -285,22 +285,20 @@ impl Machine {
         if !asks_witnesses {
             self.boot.witnesses = std::sync::Arc::default();
         }
+        let has_long_lease =
+            self.release >= Release::Sixth && self.floating_lease != FloatingLease::Short;
         let options = GatewayOptions {
+            has_long_lease,
+            has_long_restart_lease: has_long_lease && self.floating_lease == FloatingLease::Long,
             asks_witnesses,
             is_cilium_mode: self.is_cilium_mode,
             restart_lease: RESTART_LEASE,
             ..GatewayOptions::default()
         };
-        let mut floating = FloatingOptions::default();
-        floating.has_long_lease =
-            self.release >= Release::Sixth && self.floating_lease != FloatingLease::Short;
-        floating.has_long_restart_lease =
-            floating.has_long_lease && self.floating_lease == FloatingLease::Long;
 
-        let process = Process::start_with_floating_options(
+        let process = Process::start(
             &self.name,
             options,
-            floating,
             &self.boot,
             network.random.random(),
             network.now,

@@ -35,7 +35,6 @@ use crate::{build, seed};
 const MAIN_SEED: u64 = 1;
 
 #[derive(Args)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct Ci {
     /// Then run all other tests too, and use a fresh seed. This resumes a full run that has failed
     /// or was interrupted

@@ -10,7 +10,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::ConditionReason;
 use holdfast_k8s_objects::{FIELD_MANAGER, Kind, Object};
 use holdfast_k8s_status::Refusal;
-use holdfast_k8s_translate::translate;
+use holdfast_k8s_translate::{Accepted, translate};
 use holdfast_statemachine::Action;
 use holdfast_statemachine::command::{OwnerRef, ReleaseGrant, ReleaseReservation, StatefulSetId};
 use serde_json::{Value, json};
@@ -160,7 +160,7 @@ impl Fixture {
 
 fn asked(kind: Kind, object: &Value) -> Action {
     let object = Object::from_value(kind, object).expect("is readable");
-    translate(&object, None)
+    translate(Accepted::default(), &object, None, &())
         .expect("is right")
         .action
         .expect("asks for something")

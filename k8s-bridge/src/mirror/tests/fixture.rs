@@ -8,7 +8,7 @@ use holdfast_k8s_client::{Egresses, ExternalIpPools, IpPools, Watchable};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::lane::Lane;
 use holdfast_k8s_objects::{Kind, Object};
-use holdfast_k8s_translate as translate;
+use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::Action;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -130,11 +130,16 @@ impl Fixture {
         let key = key(path);
         let live = self.objects.cache.get(&key).expect("it was shown");
         self.ledger.apply(
-            translate::translate(live.object.as_ref().expect("is readable"), None)
-                .expect("is right")
-                .action
-                .into_iter()
-                .collect(),
+            translate::translate(
+                Accepted::default(),
+                live.object.as_ref().expect("is readable"),
+                None,
+                &(),
+            )
+            .expect("is right")
+            .action
+            .into_iter()
+            .collect(),
         );
     }
 
@@ -239,7 +244,7 @@ pub fn node(name: &str) -> Action {
 /// The ledger action of an object.
 pub fn asked(kind: Kind, object: &Value) -> Action {
     let object = Object::from_value(kind, object).expect("can be read");
-    translate::translate(&object, None)
+    translate::translate(Accepted::default(), &object, None, &())
         .expect("is right")
         .action
         .expect("asks for something")

@@ -10,6 +10,7 @@ use holdfast_statemachine::{Action, Name};
 use serde_json::{Value, json};
 
 use super::fixture::{CLUSTER, Fixture, egress, node, pool};
+use crate::gateway::FloatingReports;
 use crate::ledger::Ledger;
 
 const WEB: &str = "egresses/web";
@@ -36,6 +37,7 @@ fn publish(fixture: &Fixture, term: u64, state: Realised) {
                 withdrawals: Vec::new(),
             },
         )]),
+        FloatingReports::new(),
     );
 }
 

@@ -142,12 +142,6 @@ impl EventReason {
             _ => EventPriority::Know,
         }
     }
-
-    #[doc(hidden)]
-    #[deprecated = "use `priority`"]
-    pub fn urgency(self) -> EventPriority {
-        self.priority()
-    }
 }
 
 impl fmt::Display for EventReason {

@@ -10,7 +10,4 @@ mod event_reason;
 mod tests;
 
 pub use condition::{ConditionReason, ConditionType};
-#[doc(hidden)]
-#[deprecated = "use `EventPriority`"]
-pub use event_reason::EventPriority as Urgency;
 pub use event_reason::{EventPriority, EventReason};

@@ -20,7 +20,7 @@ impl Session {
         let restart = self.options.restart_lease.min(restart_max);
 
         // An operator who has shortened restarts at the controller means floating IPs too.
-        let is_long = self.floating.has_long_restart_lease && restart == self.options.restart_lease;
+        let is_long = self.options.has_long_restart_lease && restart == self.options.restart_lease;
         LeaseDurations {
             regular,
             restart,
@@ -33,7 +33,7 @@ impl Session {
     fn list_requested(&self) -> impl Iterator<Item = IpAddr> {
         let guarded = self.plane_status.guarded_ips.as_ref();
         let guarded = guarded.unwrap_or(&self.inherited_long_ips).iter();
-        guarded.copied().filter(|_| self.floating.has_long_lease)
+        guarded.copied().filter(|_| self.options.has_long_lease)
     }
 
     pub(super) fn build_extension(&self) -> v1::ReportExtension {

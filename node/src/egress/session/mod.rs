@@ -34,7 +34,7 @@ use self::outbox::{Discarded, Outbox};
 use super::data_plane::Event;
 use super::failpoints::Failpoints;
 use super::fence::{CommittedFence, DesiredFence, Fence, Leased};
-use super::options::{FloatingOptions, GatewayOptions};
+use super::options::GatewayOptions;
 use super::probes::Probes;
 use super::status::{DataPlaneStatus, OrderId};
 use super::witness::Witness;
@@ -111,7 +111,6 @@ enum ShutdownAck {
 
 pub struct Session {
     options: GatewayOptions,
-    floating: FloatingOptions,
     fence: Fence,
     witness: Witness,
     probes: Probes,
@@ -156,7 +155,6 @@ impl Session {
     /// `seed` must be secret.
     pub fn new(
         options: GatewayOptions,
-        floating: FloatingOptions,
         fence: Fence,
         witness: Witness,
         failpoints: Failpoints,
@@ -165,7 +163,6 @@ impl Session {
     ) -> Session {
         let mut session = Session {
             options,
-            floating,
             inherited_long_ips: fence.long_ips().clone(),
             permitted_long_ips: fence.long_ips().clone(),
             fence,

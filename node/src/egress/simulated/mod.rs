@@ -37,7 +37,7 @@ use super::advertiser::Permits;
 use super::data_plane::Event;
 use super::failpoints::Failpoints;
 pub use super::fence::simulated::Kernel;
-use super::options::{FloatingOptions, GatewayOptions};
+use super::options::GatewayOptions;
 use super::peers::{Deliver, Peers};
 use super::runtime::Runtime;
 use super::session::Session;
@@ -122,7 +122,6 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
     let mut plane = Plane::new(agent.node, &fence, Conntrack::default(), observed.clone());
     let session = Session::new(
         default_options(),
-        FloatingOptions::default(),
         fence,
         witness,
         failpoints.clone(),
@@ -204,6 +203,7 @@ fn measure_order(mut event: Event, observed: &RefCell<Observed>) -> Event {
 fn default_options() -> GatewayOptions {
     GatewayOptions {
         asks_witnesses: true,
+        has_long_lease: true,
         restart_lease: Duration::from_mins(1),
         ..GatewayOptions::default()
     }

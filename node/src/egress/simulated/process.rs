@@ -15,7 +15,7 @@ use crate::egress::data_plane::Event;
 use crate::egress::failpoints::Failpoints;
 use crate::egress::fence::DesiredFence;
 use crate::egress::fence::simulated::Kernel;
-use crate::egress::options::{FloatingOptions, GatewayOptions};
+use crate::egress::options::GatewayOptions;
 use crate::egress::session::{Input, Output, Session};
 use crate::egress::witness::Witness;
 
@@ -72,18 +72,6 @@ impl Process {
         seed: [u8; 32],
         now: Instant,
     ) -> io::Result<Process> {
-        let floating = FloatingOptions::default();
-        Process::start_with_floating_options(node, options, floating, boot, seed, now)
-    }
-
-    pub fn start_with_floating_options(
-        node: &str,
-        options: GatewayOptions,
-        floating: FloatingOptions,
-        boot: &Boot,
-        seed: [u8; 32],
-        now: Instant,
-    ) -> io::Result<Process> {
         let fence = boot.kernel.open_fence()?;
         let file = boot.witnesses.clone();
         let config = file.lock().clone();
@@ -103,15 +91,7 @@ impl Process {
             events: vec![Event::KernelChanged],
             is_plane_stalled: false,
             restart_lease: options.restart_lease,
-            session: Session::new(
-                options,
-                floating,
-                fence,
-                witness,
-                Failpoints::default(),
-                seed,
-                now,
-            ),
+            session: Session::new(options, fence, witness, Failpoints::default(), seed, now),
             transactions: VecDeque::new(),
             order_extension: v1::OrderExtension::default(),
             report_extensions: Vec::new(),

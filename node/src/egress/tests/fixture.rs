@@ -54,6 +54,8 @@ impl Node {
 
     fn with_uplink(name: &str, kind: &str) -> Node {
         let options = GatewayOptions {
+            has_long_lease: true,
+            has_long_restart_lease: false,
             is_cilium_mode: false,
             interface: None,
             route_link: None,

@@ -568,8 +568,10 @@ fn a_floating_ip_is_explained_with_its_node() {
     let Action::PutPool(put) = external_pool("lan", "198.51.100.0/29") else {
         panic!("it puts")
     };
-    let mut options = PoolOptions::default();
-    options.is_floating = true;
+    let options = PoolOptions {
+        is_floating: true,
+        ..PoolOptions::default()
+    };
     let mut float = Float::default();
     float.pod.namespace = "db".into();
     float.pod.name = "pg".into();

@@ -28,8 +28,10 @@ on_both!(
 pub const SET: &str = "s@floating_ip";
 
 pub fn put_floating_pool(range: &str, is_floating: bool) -> Action {
-    let mut options = PoolOptions::default();
-    options.is_floating = is_floating;
+    let options = PoolOptions {
+        is_floating,
+        ..PoolOptions::default()
+    };
     let mut put = pool(external("x"), "", &[range]);
     put.uid = "u1".into();
     Action::pool_with_options(put, Vec::new(), options)
@@ -170,8 +172,10 @@ fn list_ips<M: Machine>(fixture: &Fixture<M>) -> Vec<String> {
 
 /// The floating pool `y`, for Nodes and Namespaces with these labels.
 fn put_second_pool(range: &str, nodes: Labels, namespaces: Labels) -> Action {
-    let mut options = PoolOptions::default();
-    options.is_floating = true;
+    let options = PoolOptions {
+        is_floating: true,
+        ..PoolOptions::default()
+    };
 
     let mut put = pool(external("y"), "", &[range]);
     put.node_selector.match_labels = nodes;
@@ -221,8 +225,10 @@ fn an_undo_restores_the_address_that_the_pod_has<M: Machine>() {
 /// R29.20
 fn a_reservation_waits_for_an_heir_instead_of_its_next_pool<M: Machine>() {
     let mut fixture = fixture::<M>(true);
-    let mut options = PoolOptions::default();
-    options.is_floating = true;
+    let options = PoolOptions {
+        is_floating: true,
+        ..PoolOptions::default()
+    };
     let fallback = pool(external("z"), "", &["1.1.2.1-1.1.2.9"]);
     fixture.act(raise_rules(6));
     fixture.act(Action::pool_with_options(fallback, Vec::new(), options));

@@ -160,8 +160,10 @@ fn a_pool_overrides_the_order<M: Machine>() {
     fixture.reserve("s", replicas(1));
     fixture.release_set("s");
 
-    let mut options = PoolOptions::default();
-    options.allocation_order = Some(AllocationOrder::ReuseLast);
+    let options = PoolOptions {
+        allocation_order: Some(AllocationOrder::ReuseLast),
+        ..PoolOptions::default()
+    };
     let with_order = Action::pool_with_options(pool_p(), Vec::new(), options);
     assert!(fixture.act(with_order.clone()).changed);
     assert_eq!(reserve(&mut fixture, "t", replicas(1)), [11]);

@@ -54,8 +54,10 @@ fn put_pool(id: &'static str) -> impl Strategy<Value = Action> {
             put.node_selector.match_labels = nodes;
             put.tenants.namespaces.match_labels = namespaces;
 
-            let mut options = PoolOptions::default();
-            options.is_floating = is_floating;
+            let options = PoolOptions {
+                is_floating,
+                ..PoolOptions::default()
+            };
             Action::pool_with_options(put, Vec::new(), options)
         })
 }

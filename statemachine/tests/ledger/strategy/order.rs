@@ -135,8 +135,10 @@ fn single_action() -> BoxedStrategy<Action> {
         let Action::PutPool(put) = action else {
             return action;
         };
-        let mut options = PoolOptions::default();
-        options.allocation_order = Some(order);
+        let options = PoolOptions {
+            allocation_order: Some(order),
+            ..PoolOptions::default()
+        };
         Action::pool_with_options(put, Vec::new(), options)
     });
     let with_reason =

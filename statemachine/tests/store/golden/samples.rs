@@ -350,9 +350,10 @@ pub fn keys() -> Vec<Key> {
 }
 
 fn pool_options() -> PoolOptions {
-    let mut options = PoolOptions::default();
-    options.allocation_order = Some(AllocationOrder::ReuseLast);
-    options
+    PoolOptions {
+        allocation_order: Some(AllocationOrder::ReuseLast),
+        ..PoolOptions::default()
+    }
 }
 
 fn cooling() -> CoolingRow {
@@ -1446,13 +1447,14 @@ fn float() -> Float {
 }
 
 fn floating_row() -> FloatingRow {
-    let mut row = FloatingRow::default();
-    row.namespace = n("shop");
-    row.name = n("db-0");
-    row.node = n("node1");
-    row.pod_ips = vec![v4()];
-    row.changed = 7;
-    row
+    FloatingRow {
+        namespace: n("shop"),
+        name: n("db-0"),
+        node: n("node1"),
+        pod_ips: vec![v4()],
+        changed: 7,
+        ..FloatingRow::default()
+    }
 }
 
 /// The rows whose layout cluster version 6 has changed.

@@ -381,7 +381,7 @@ impl World {
         if self.serves_agents() {
             let states = ledger.read(|rows| self.gateway.follow_ledger(rows, &self.nodes));
             let reports = ledger.read(Gateway::list_reports);
-            self.view.publish_with_floating(self.term, states, reports);
+            self.view.publish(self.term, states, reports);
         }
     }
 

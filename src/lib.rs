@@ -1,3 +1,0 @@
-//! The server's public modules, at the paths under which they were released.
-
-pub use holdfast_server::{grpc as server, traces, wire};
