@@ -11,10 +11,6 @@ use ring::hmac;
 
 use crate::v1;
 
-/// How an agent's `floating_faults` begin if it cannot tie a floating IP to its Pod.
-#[doc(hidden)]
-pub const NO_POD_INTERFACE: &str = "the agent finds no interface of the Pod";
-
 /// How long a floating IP outlasts its agent's last heartbeat. Leaders wait by this constant, so a
 /// longer lease needs a new field on the wire.
 pub const LONG_LEASE: Duration = Duration::from_secs(40);
@@ -38,9 +34,8 @@ const TCP: u32 = 6;
 
 /// The most connections that one message hands over.
 pub const HAND_OVER_MAX: u32 = 150_000;
-/// The same for release 0.3.0 and earlier, and for a hand-over that is repeated on a new stream. A
-/// larger one may be the reason why the last stream timed out, and a second timeout would cost the
-/// Node its lease.
+/// The same for a hand-over that is repeated on a new stream. A larger one may be the reason why
+/// the last stream timed out, and a second timeout would cost the Node its lease.
 pub const SMALL_HAND_OVER_MAX: usize = 30_000;
 /// The largest report of an agent. A connection of IPv6 takes up to 120 bytes, and all else fits
 /// into 4 MiB.

@@ -67,9 +67,6 @@ impl Parts {
 
     /// Takes the parts out of an order. Sets its `topology` instead, if they complete a new one.
     pub fn join(&mut self, order: &mut v1::NodeOrder) {
-        if order.topology.is_some() {
-            *self = Parts::default();
-        }
         for part in std::mem::take(&mut order.topology_parts) {
             self.parts.resize_with(PARTS, Default::default);
             if let Some(slot) = self.parts.get_mut(part.index as usize) {

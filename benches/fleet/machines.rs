@@ -304,6 +304,7 @@ async fn serve(share: &Share, directory: &Path) -> Result<()> {
                 node: node_name(node),
                 machine: format!("{node:032x}"),
                 boot: format!("b{node:031x}"),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
             },
             replicas: Replicas {
                 endpoints: share.endpoints.clone(),

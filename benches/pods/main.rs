@@ -448,6 +448,7 @@ async fn attach_until(until: Instant, client: &Client, name: &str, uid: &str) ->
             node: name.into(),
             machine: "machine".into(),
             boot: "boot".into(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
         })
     };
     client

@@ -24,22 +24,19 @@ pub struct Bgp {
     sent: HashSet<Name>,
     /// The sessions of each Node that has some.
     peers: HashMap<Name, Vec<v1::BgpPeerStatus>>,
-    /// The pools that each Node has last reported as routed, and for each pool the number of these
-    /// Nodes.
+    /// The pools that each Node has last reported as routed.
     routed: HashMap<Name, Vec<String>>,
-    routed_counts: BTreeMap<Name, usize>,
 }
 
 impl Bgp {
     pub fn new(metrics: Metrics) -> Bgp {
-        let (speakers, sent, peers, routed, routed_counts) = Default::default();
+        let (speakers, sent, peers, routed) = Default::default();
         Bgp {
             metrics,
             speakers,
             sent,
             peers,
             routed,
-            routed_counts,
         }
     }
 
@@ -67,55 +64,28 @@ impl Bgp {
     }
 
     /// Removes the BGP sessions from a report, so that a flapping router does not trigger a
-    /// reassignment. Returns whether the Node's routed pools have changed.
-    pub fn handle_report(&mut self, node: &Name, health: &mut v1::NodeHealth) -> bool {
+    /// reassignment.
+    pub fn handle_report(&mut self, node: &Name, health: &mut v1::NodeHealth) {
         if health.bgp_peers.is_empty() {
             self.peers.remove(node);
         } else {
             self.peers
                 .insert(node.clone(), std::mem::take(&mut health.bgp_peers));
         }
-        let has_changed = self
-            .routed
-            .get(node)
-            .map_or(!health.routed_pools.is_empty(), |it| {
-                *it != health.routed_pools
-            });
-        if has_changed {
-            self.set_routed_pools(node, health.routed_pools.clone());
-        }
-        has_changed
-    }
 
-    fn set_routed_pools(&mut self, node: &Name, pools: Vec<String>) {
-        for pool in self.routed.remove(node).into_iter().flatten() {
-            self.routed_counts
-                .entry(pool.into())
-                .and_modify(|count| *count -= 1);
-        }
-        for pool in &pools {
-            *self.routed_counts.entry(pool.as_str().into()).or_default() += 1;
-        }
-        self.routed_counts.retain(|_, count| *count > 0);
-        if !pools.is_empty() {
-            self.routed.insert(node.clone(), pools);
+        if health.routed_pools.is_empty() {
+            self.routed.remove(node);
+        } else if self.routed.get(node) != Some(&health.routed_pools) {
+            self.routed
+                .insert(node.clone(), health.routed_pools.clone());
         }
     }
 
-    /// The pools that are routed on some Node. A lost Node's last report still counts, because the
-    /// subnets have not changed.
-    pub fn routed_pools(&self) -> impl Iterator<Item = &Name> {
-        self.routed_counts.keys()
-    }
-
-    /// Forgets the sessions of lost agents, and updates the metrics. Returns whether the routed
-    /// pools may have changed.
-    pub fn prune_lost_nodes(
-        &mut self,
-        placements: &Placements,
-        is_reporting: impl Fn(&Name) -> bool,
-    ) -> bool {
+    /// Forgets the reports of lost agents, and updates the metrics.
+    pub fn prune_lost_nodes(&mut self, is_reporting: impl Fn(&Name) -> bool) {
         self.peers.retain(|node, _| is_reporting(node));
+        self.routed.retain(|node, _| is_reporting(node));
+
         let count = |is_up: bool| {
             self.peers
                 .values()
@@ -124,17 +94,6 @@ impl Bgp {
                 .sum::<i64>()
         };
         self.metrics.set_bgp_peer_gauges(count(true), count(false));
-        // The report of a deleted Node counts until an existing Node reports.
-        let is_deleted =
-            |node: &&Name| !is_reporting(node) && !placements.nodes.contains_key(*node);
-        let deleted: Vec<Name> = self.routed.keys().filter(is_deleted).cloned().collect();
-        if deleted.is_empty() || !placements.nodes.keys().any(is_reporting) {
-            return false;
-        }
-        for node in &deleted {
-            self.set_routed_pools(node, Vec::new());
-        }
-        true
     }
 
     /// The Nodes whose speaker yields a router to another BGP daemon, by BGPPolicy.

@@ -2,8 +2,7 @@
 //! is cordoned. A Node on which one of a pool's IPs has failed counts as cordoned for that pool.
 //!
 //! An exclusion never leaves a pool without Nodes. An egress IP is no worse off on a faulty Node
-//! than on none, and its status reports the fault. The exception is an agent that lacks a feature
-//! which the pool needs.
+//! than on none, and its status reports the fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat_n;
@@ -13,7 +12,6 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::session::PutExclusions;
 
 use crate::failed_ips::FailedIps;
-use crate::features::RequiredFeatures;
 use crate::health::Health;
 use crate::lease::Agent;
 use crate::placements::{Place, Placements, Pool};
@@ -23,7 +21,6 @@ pub fn compute_changes(
     placements: &Placements,
     agents: &BTreeMap<Name, Agent>,
     health: &Health,
-    needs: &RequiredFeatures,
     unready_networks: &BTreeSet<Name>,
     failed_ips: &FailedIps,
     now: Instant,
@@ -39,19 +36,13 @@ pub fn compute_changes(
             *loads.entry(node).or_default() += 1;
         }
     }
+    let unwanted = Unwanted {
+        unready_networks,
+        failed_ips,
+    };
     for pool in &placements.pools {
-        let unsupported = needs.find_unsupported_nodes(pool, placements, agents, |node| {
-            health.latest_report(node).is_some()
-        });
-        let unwanted = Unwanted {
-            unsupported: &unsupported,
-            unready_networks,
-            failed_ips,
-        };
         for node in
             select_excluded_nodes(pool, placements, agents, health, &unwanted, &mut loads, now)
-                .into_iter()
-                .chain(unsupported)
         {
             let pools = wanted.entry(node.clone()).or_default();
             pools.extend((pools.len() < PutExclusions::POOLS_MAX).then(|| pool.name.clone()));
@@ -64,7 +55,6 @@ pub fn compute_changes(
 /// The Nodes that should get no IP of a pool, for reasons that their agents do not report as
 /// faults.
 struct Unwanted<'a> {
-    unsupported: &'a BTreeSet<&'a Name>,
     unready_networks: &'a BTreeSet<Name>,
     failed_ips: &'a FailedIps,
 }
@@ -86,10 +76,7 @@ fn select_excluded_nodes<'a>(
         .iter()
         .filter(|(_, host)| !host.is_drained && pool.selector.matches(&host.labels))
     {
-        let Some(agent) = agents
-            .get(node)
-            .filter(|agent| agent.may_host_ips() && !unwanted.unsupported.contains(node))
-        else {
+        let Some(agent) = agents.get(node).filter(|agent| agent.may_host_ips()) else {
             continue;
         };
         let was_excluded = || {
@@ -106,7 +93,7 @@ fn select_excluded_nodes<'a>(
             Some(_) if is_gateway_unreachable && was_excluded() => true,
             Some(_) => health.should_exclude(node, &pool.name, now),
             // An agent that restarts has not checked its Node yet.
-            None => !host.is_cordoned && !agent.is_of_earlier_release() && was_excluded(),
+            None => !host.is_cordoned && was_excluded(),
         };
         // A CNI's agent restarts without disturbing traffic, so the Node's present IPs stay.
         let hosts_pool = || {

@@ -18,7 +18,7 @@ use crate::floating_map::FloatingMap;
 use crate::health::Health;
 use crate::lease::Agent;
 use crate::placements::{Host, Placements};
-use crate::routes::{Routes, describe_old_agent};
+use crate::routes::Routes;
 use crate::status::AddressStates;
 use crate::traffic::Traffic;
 
@@ -27,7 +27,7 @@ use crate::traffic::Traffic;
 enum RuleState {
     Confirmed,
     Pending,
-    /// Its agent does not confirm rules.
+    /// Its agent has not reported to this leader.
     Unknown,
 }
 
@@ -105,13 +105,12 @@ impl Explainer<'_> {
         destination: Option<IpAddr>,
     ) -> Vec<v1::EgressPath> {
         if let Some(route) = self.build_floating_route(&pod.node, address) {
-            return vec![self.explain_path(pod, address, route, false, destination)];
+            return vec![self.explain_path(pod, address, route, destination)];
         }
 
         // The bridge may know a Pod a moment before the routes do.
         let egress = pod.egress.as_deref().unwrap_or_default().to_owned();
         let v1::PodRoute {
-            selected,
             egress,
             source,
             egress_node,
@@ -140,11 +139,9 @@ impl Explainer<'_> {
             Some(to) => vec![longest_match(by_destination, to).unwrap_or(default)],
             None => std::iter::once(default).chain(by_destination).collect(),
         };
-        // An old agent drops a selected Pod's traffic even to destinations that have no Egress.
-        let is_dropped = selected && self.routes.has_old_agent(&pod.node);
         routes
             .into_iter()
-            .map(|route| self.explain_path(pod, address, route, is_dropped, destination))
+            .map(|route| self.explain_path(pod, address, route, destination))
             .collect()
     }
 
@@ -153,7 +150,6 @@ impl Explainer<'_> {
         pod: &PodSelection,
         address: IpAddr,
         route: v1::DestinationRoute,
-        is_dropped: bool,
         destination: Option<IpAddr>,
     ) -> v1::EgressPath {
         let node = &pod.node;
@@ -181,7 +177,6 @@ impl Explainer<'_> {
             _ if exempt.is_some() => {
                 "The destination is exempt, so the CNI decides the source IP.".to_owned()
             }
-            (None, _) if is_dropped => format!("Traffic is dropped: {}.", describe_old_agent(node)),
             (None, _) => {
                 "No Egress applies to this traffic, so the CNI decides the source IP.".to_owned()
             }
@@ -201,12 +196,9 @@ impl Explainer<'_> {
                 format!("Traffic is dropped: the Pod has no floating {family} address.")
             }
             (Some(egress), Err(_)) => {
-                match self.routes.explain_old_agent_drop(egress, Some(address)) {
-                    Some(why) => format!("Traffic is dropped: {why}."),
-                    None => format!(
-                        "Traffic is dropped: Egress {egress} has no {family} address on a Node. See `holdfast egress list`."
-                    ),
-                }
+                format!(
+                    "Traffic is dropped: Egress {egress} has no {family} address on a Node. See `holdfast egress list`."
+                )
             }
             (Some(egress), Ok(source)) => {
                 self.explain_snat(egress, source, node, address, egress_node, rule)
@@ -234,13 +226,11 @@ impl Explainer<'_> {
             Some(why) => path.exempt = why,
             None if route.source.is_empty() => {}
             None => {
-                let shares_ports = [node.as_str(), &route.egress_node].iter().all(|node| {
-                    self.agents
-                        .get(*node)
-                        .is_some_and(Agent::supports_shared_ports)
-                });
-                let has_shared_ports = shares_ports && route.shared_block != 0;
-                let shared_block = if has_shared_ports { SHARED_BLOCK } else { 0 };
+                let shared_block = if route.shared_block == 0 {
+                    0
+                } else {
+                    SHARED_BLOCK
+                };
                 [path.source_ports, path.shared_ports] =
                     [route.port_block, shared_block].map(|block| {
                         let ports = SourcePorts::of(block)
@@ -292,7 +282,7 @@ impl Explainer<'_> {
             }
             Some(Realised::On(_)) if rule == RuleState::Unknown => {
                 format!(
-                    "The agent on Node {node} is too old to confirm that it applies SNAT to {source}."
+                    "The agent on Node {node} has not confirmed that it applies SNAT to {source}."
                 )
             }
             Some(Realised::On(_)) => {

@@ -54,7 +54,7 @@ impl Report {
 #[derive(Default)]
 pub struct Health {
     reports: HashMap<Name, Report>,
-    /// Only of the Nodes that have any. An agent of 0.6.0 withdraws instead.
+    /// Only of the Nodes that have any.
     scoped_faults: BTreeMap<Name, v1::ScopedFaults>,
     /// For each pool, the Nodes that have it on a local subnet.
     on_lan: HashMap<String, Lan>,
@@ -212,7 +212,7 @@ impl Health {
     }
 
     /// Whether a Node on a pool's LAN may be about to report its first probe of the gateway. An
-    /// observer has to be told first, and an agent of 0.6.0 does not say that it probes.
+    /// observer has to be told first.
     pub fn is_first_probe_due(&self, node: &str, pool: &str, now: Instant) -> bool {
         self.reports.get(node).is_some_and(|report| {
             now < report.probing_since + GATEWAY_SETTLE_TIME
@@ -587,7 +587,7 @@ fn a_floating_ip_needs_all_that_its_pool_does_but_the_tunnel() {
     assert_eq!(
         list_faults(&health),
         [true, true],
-        "an older agent does not say"
+        "nothing says that only the tunnel is missing"
     );
 
     let mut faults = v1::ScopedFaults::default();

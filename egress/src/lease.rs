@@ -20,8 +20,7 @@ use crate::options::{GatewayOptions, to_millis, with_margin};
 /// The longest time between two heartbeats of an idle agent.
 pub const IDLE_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long a Node has to close its fence for an IP, unless the lease is longer. An agent of 0.3.0
-/// or earlier must also export the connections in this time.
+/// How long a Node has to close its fence for an IP, unless the lease is longer.
 const RELEASE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 /// How long a move waits for the connections of an IP whose fence has closed.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -116,8 +115,7 @@ pub struct Agent {
     pub carried: Carried,
     pub own_addresses: BTreeSet<IpAddr>,
     pub error: String,
-    /// Whether the agent would send the frames of a VLAN's IP untagged.
-    pub ignores_vlans: bool,
+    /// As with `--egress-cilium`.
     pub ignores_floating_ips: bool,
     /// `None` if the agent has not said.
     pub mappings: Option<Mappings>,
@@ -140,8 +138,6 @@ struct Stream {
     earlier_epochs: BTreeMap<IpAddr, u64>,
     /// The regular lease duration, as sent in the `Welcome`.
     lease: Duration,
-    /// Whether the agent's reports lack the witness fields.
-    is_of_earlier_release: bool,
     /// The number of the last order, and of the last with assignments.
     last_order: u64,
     last_assignment_order: u64,
@@ -155,8 +151,6 @@ struct Stream {
     may_stop_without_restart_lease: bool,
     /// Whether the next order must request a heartbeat.
     needs_heartbeat: bool,
-    /// An agent of 0.1.0 repairs its fence at every tenth number, and renewals have no new one.
-    needs_next_number: bool,
 }
 
 impl Agent {
@@ -197,7 +191,6 @@ impl Agent {
             inherited: BTreeMap::new(),
             carried: BTreeMap::new(),
             error: String::new(),
-            ignores_vlans: false,
             ignores_floating_ips: false,
             mappings: None,
             departures: BTreeMap::new(),
@@ -219,11 +212,6 @@ impl Agent {
 
     pub fn is_active(&self) -> bool {
         self.state() == Some(&SessionState::Active)
-    }
-
-    /// Shared ports came in the same release as VLANs.
-    pub fn supports_shared_ports(&self) -> bool {
-        !self.ignores_vlans
     }
 
     /// Whether it is active, and the ledger has its session with this boot.
@@ -403,12 +391,6 @@ impl Agent {
         self.stream.as_ref().map(|stream| &stream.identity)
     }
 
-    pub fn is_of_earlier_release(&self) -> bool {
-        self.stream
-            .as_ref()
-            .is_some_and(|stream| stream.is_of_earlier_release)
-    }
-
     /// Whether a new stream would get the configured lease in place of a shorter one, and this one
     /// has had a grant.
     pub fn has_outdated_stream(&self, lease: Duration) -> bool {
@@ -436,10 +418,8 @@ impl Agent {
         let Some(stream) = &mut self.stream else {
             return false;
         };
-        stream.is_of_earlier_release = report.witness.is_none();
         stream.record_earlier_epochs(extension);
         self.error = report.trouble;
-        self.ignores_vlans = !report.supports_vlans;
         self.ignores_floating_ips = report.floating_digest.is_none();
         if report.lease == 0 {
             return false;
@@ -472,7 +452,7 @@ impl Agent {
         // may be in effect.
         let may_have_longer_lease = report.obeyed == 0 || last_lease.is_some();
         let lease = self.renew_deadline(length, may_have_longer_lease, now);
-        self.record_lease_request(report.lease, length, last_lease.is_some(), now);
+        self.record_lease_request(report.lease, last_lease.is_some(), now);
         let wanted = Session { boot, lease, state };
 
         let own_addresses = report
@@ -555,25 +535,13 @@ impl Agent {
     }
 
     /// Records the armed lease that an order may grant, and since when the agent is stopping.
-    fn record_lease_request(
-        &mut self,
-        key: u32,
-        length: Duration,
-        is_stopping: bool,
-        now: Instant,
-    ) {
+    fn record_lease_request(&mut self, key: u32, is_stopping: bool, now: Instant) {
         let Some(stream) = &mut self.stream else {
             return;
         };
 
-        // Only an agent of 0.1.0 names its restart lease in a report. Later ones activate it on the
-        // shutdown ack.
-        let duration = if stream.is_of_earlier_release && is_stopping {
-            length
-        } else {
-            stream.lease
-        };
-        stream.pending_lease = Some((key, duration));
+        // A stopping agent activates its restart lease on the shutdown ack.
+        stream.pending_lease = Some((key, stream.lease));
         stream.stopping_since = is_stopping.then_some(stream.stopping_since.unwrap_or(now));
     }
 
@@ -704,7 +672,6 @@ impl Agent {
 
         if is_on_current_stream && let Some(stream) = &mut self.stream {
             stream.pending_lease = None;
-            stream.needs_next_number = stream.is_of_earlier_release;
         }
     }
 
@@ -808,7 +775,6 @@ impl Agent {
         };
         let lease = granted.map(|(key, _)| key);
 
-        let has_more = std::mem::take(&mut stream.needs_next_number) || has_more;
         let has_news = has_more || stream.has_new_assignments || stream.needs_heartbeat;
         // A stream gets its first assignments only together with a lease.
         let awaits_first_lease = stream.last_assignment_order == 0;
@@ -846,7 +812,7 @@ impl Agent {
         let goes_on = self
             .stream
             .as_ref()
-            .is_some_and(|stream| stream.stopping_since.is_none() && !stream.is_of_earlier_release);
+            .is_some_and(|stream| stream.stopping_since.is_none());
         let has_usual_lease = self
             .desired
             .as_ref()
@@ -861,8 +827,7 @@ impl Agent {
         }
     }
 
-    /// An order without lease and assignments. An agent of an earlier release must not get one
-    /// before its first lease.
+    /// An order without lease and assignments.
     pub fn empty_order(&mut self) -> Option<v1::NodeOrder> {
         let stream = self.stream.as_mut()?;
         stream.last_order += 1;

@@ -18,7 +18,7 @@
 //! | `watchlist` | the agents that send fast heartbeats |
 //! | `metrics`, `moves` | the metrics; planned moves, and the hand-over of connections |
 //! | `sessions` | failure detection and assignment |
-//! | `features` | the pools that agents of an earlier release cannot serve |
+//! | `skew` | agents that are too old for this leader |
 //! | `health`, `damping`, `failed_ips`, `exclusions` | Node faults that agents report, and the resulting pool exclusions |
 //! | `readiness` | the proof that a floating IP works, on which its Pod's readiness gate opens |
 //! | `topology` | topology distribution to Nodes |
@@ -45,7 +45,6 @@ mod damping;
 mod exclusions;
 mod explain;
 mod failed_ips;
-mod features;
 mod floating_map;
 mod gateway;
 mod health;
@@ -70,6 +69,7 @@ mod responder;
 mod routed_pod;
 mod routes;
 mod sessions;
+mod skew;
 mod status;
 mod streams;
 mod term;
@@ -83,7 +83,7 @@ pub use gateway::Gateway;
 pub use messages::Hello;
 pub use options::{GatewayOptions, LEASE_MAX};
 pub use recorder::record;
-pub use streams::{Event, LeaderMessages, Responses, TermEvent};
+pub use streams::{Event, LeaderMessages};
 pub use term::{Term, simulates_large_cluster};
 
 /// The engines, for the simulation. This API is not stable.

@@ -17,6 +17,8 @@ pub const STALL_THRESHOLD: Duration = Duration::from_millis(250);
 pub struct Hello {
     /// The identity that the agent claims.
     pub agent: PutAgent,
+    /// Whether the agent names its release.
+    pub has_version: bool,
     /// The UID of the agent's Pod, if its token names one.
     pub pod_uid: Option<String>,
     /// The UID of the agent's Node, if its token names one.
@@ -35,6 +37,7 @@ pub enum Input {
         node: Name,
         stream: u64,
         report: Box<v1::NodeReport>,
+        extension: Box<v1::ReportExtension>,
         is_renewed: bool,
     },
     Closed {
@@ -81,7 +84,7 @@ pub enum StreamOutput {
     Welcome(v1::Welcome),
     /// This also closes the stream.
     Refuse(String),
-    Order(Box<v1::NodeOrder>),
+    Order(Box<v1::NodeOrder>, Box<v1::OrderExtension>),
     /// Lets the renewer answer the next heartbeat, if it comes before `until`. `number` is that of
     /// the last order.
     Delegate {

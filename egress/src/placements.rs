@@ -204,17 +204,6 @@ impl Placements {
         }
     }
 
-    /// The pools with an address of an Egress that has destinations or a balance. An agent of the
-    /// earlier release knows no destinations, and cannot report to a new leader which Pod has which
-    /// address.
-    pub fn steered_pools(&self) -> BTreeSet<&Name> {
-        let steered = self
-            .addresses
-            .iter()
-            .filter(|item| self.steering.contains_key(&item.egress));
-        steered.filter_map(|item| item.pool.as_ref()).collect()
-    }
-
     /// The IPs of pools that have a Node, each with that Node.
     pub fn list_placed(&self) -> impl Iterator<Item = (&Item, &Name)> {
         self.addresses.iter().filter_map(|item| {

@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use holdfast_api::gateway::{PORT_DEPTH_MAX, SHARED_BLOCK};
 use holdfast_statemachine::Name;
 
-/// The eighths of the port range that are not shared. Only a leader of 0.2.0 gives a Pod a whole
-/// one.
+/// The eighths of the port range that are not shared. A Pod that has been running since 0.2.0 may
+/// have a whole one.
 const LARGEST_BLOCKS: std::ops::Range<u32> = 8..12;
 
 /// Whether two blocks have a port in common.
@@ -32,12 +32,9 @@ fn overlaps(one: u32, other: u32) -> bool {
 ///   that it has not, which protects the older flows.
 /// - The half is not in the ledger, which a restore would rewind. A new leader learns it from the
 ///   host's report, or else from the agents' routes, which may be stale or missing.
-/// - An agent of 0.3.0 or earlier does not report its half.
 pub struct SharedPorts {
     /// The half that the last host has used.
     block: u32,
-    /// That host, if it is known.
-    used_by: Option<Name>,
     /// The last host and its boot ID, while it still has the conntrack entries.
     host: Option<(Name, Option<Name>)>,
     /// Whether nothing is known of an earlier host.
@@ -50,7 +47,6 @@ impl Default for SharedPorts {
     fn default() -> SharedPorts {
         SharedPorts {
             block: 2 * SHARED_BLOCK,
-            used_by: None,
             host: None,
             is_guess: true,
             confirmed_epoch: None,
@@ -63,16 +59,10 @@ impl SharedPorts {
     pub fn from_route(block: u32, node: Name, is_hosted: bool) -> SharedPorts {
         SharedPorts {
             block: block ^ u32::from(!is_hosted),
-            used_by: is_hosted.then(|| node.clone()),
             host: is_hosted.then_some((node, None)),
             is_guess: false,
             confirmed_epoch: None,
         }
-    }
-
-    /// The half that a Node has used, if it is known to be the IP's last host.
-    pub fn find_block_of(&self, node: &Name) -> Option<u32> {
-        (!self.is_guess && self.used_by.as_ref() == Some(node)).then_some(self.block)
     }
 
     pub fn is_guess(&self) -> bool {
@@ -83,12 +73,10 @@ impl SharedPorts {
         self.host = None;
     }
 
-    /// Records the half of which a Node has given out ports. That confirms the epoch, which the
-    /// Node reports again without a half if its agent is rolled back.
-    pub fn record_use(&mut self, node: &Name, block: u32, epoch: u64) {
+    /// Records the half of which a Node has given out ports. That confirms the epoch.
+    pub fn record_use(&mut self, block: u32, epoch: u64) {
         if block / 2 == SHARED_BLOCK {
             self.block = block;
-            self.used_by = Some(node.clone());
             self.is_guess = false;
             self.confirmed_epoch = Some(epoch);
         }
@@ -128,7 +116,6 @@ impl SharedPorts {
         let block = kept.unwrap_or(self.block ^ u32::from(self.host.is_none()));
         if is_hosted {
             self.block = block;
-            self.used_by = Some(node.clone());
             self.host = Some((node.clone(), boot.cloned()));
             self.is_guess = is_guess;
         }
@@ -308,7 +295,7 @@ fn a_repeated_confirmation_switches_the_shared_ports_once() {
 #[test]
 fn the_report_of_a_rolled_back_agent_does_not_switch_the_shared_ports() {
     let mut ports = SharedPorts::default();
-    ports.record_use(&"a".into(), 2 * SHARED_BLOCK, 1);
+    ports.record_use(2 * SHARED_BLOCK, 1);
 
     ports.confirm_choice(&"a".into(), 1);
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::time::Instant;
 
-use holdfast_api::gateway::{NO_POD_INTERFACE, digest_mapping};
+use holdfast_api::gateway::digest_mapping;
 use holdfast_bridge::gateway::{FloatingReport, FloatingReports, ReportedCause};
 use holdfast_statemachine::{Name, Revision};
 use tracing::debug;
@@ -63,17 +63,10 @@ impl<'a> Evidence<'a> {
         let health = self.health.latest_report(&target.node);
         let (agent, health) = agent.zip(health).ok_or(Gap::NoReport)?;
 
-        let is_mapped = if let Some(mappings) = &agent.mappings {
-            let digest = |pod_ip| digest_mapping(item.address, pod_ip, &target.uid);
-            target
-                .pod_ip
-                .is_some_and(|pod_ip| mappings.digests.contains(&digest(pod_ip)))
-        } else {
-            // An agent of 0.5.0 reports no mappings. Each Pod has its own epoch.
-            let hosted = agent.carried.get(&item.address);
-            hosted.is_some_and(|hosted| hosted.epoch == item.assignment.epoch)
-        };
-        if !is_mapped {
+        let mappings = agent.mappings.as_ref().ok_or(Gap::NotMapped)?;
+        let pod_ip = target.pod_ip.ok_or(Gap::NotMapped)?;
+        let digest = digest_mapping(item.address, pod_ip, &target.uid);
+        if !mappings.digests.contains(&digest) {
             return Err(Gap::NotMapped);
         }
 
@@ -102,8 +95,8 @@ impl<'a> Evidence<'a> {
         {
             _ if self.sessions.is_lost(node) => false,
             Some(_) => self.is_probing(node, agent, pool),
-            // A withdrawn agent may never get as far as a probe, and one of 0.1.0 has none.
-            None => agent.may_host_ips() && !agent.is_of_earlier_release(),
+            // A withdrawn agent may never get as far as a probe.
+            None => agent.may_host_ips(),
         };
 
         // A restored ledger may lack the sessions of the Nodes that get an answer.
@@ -130,14 +123,7 @@ impl<'a> Evidence<'a> {
         let address = address.to_string();
         let agent = self.sessions.agents.get(node);
         let mappings = agent.and_then(|agent| agent.mappings.as_ref());
-        if mappings.is_some_and(|mappings| mappings.ips_without_interface.contains(&address)) {
-            return true;
-        }
-
-        // Agents of 0.5.0 and 0.6.0 say it only in a sentence.
-        let health = self.health.latest_report(node);
-        let fault = health.and_then(|health| health.floating_faults.get(&address));
-        fault.is_some_and(|fault| fault.starts_with(NO_POD_INTERFACE))
+        mappings.is_some_and(|mappings| mappings.ips_without_interface.contains(&address))
     }
 
     /// Kubernetes replaces no Pod of a StatefulSet on such a Node, so a person must act.

@@ -56,7 +56,7 @@ impl Renewer {
                     },
                 );
             }
-            StreamOutput::Order(order) => {
+            StreamOutput::Order(order, _) => {
                 _ = self
                     .delegations
                     .entry(stream)

@@ -12,7 +12,7 @@ use holdfast_api::{refused, v1};
 use tonic::Status;
 
 use crate::messages::StreamOutput;
-use crate::streams::Sink;
+use crate::streams::LeaderMessages;
 
 /// The most idle agents that are served at a time.
 const BATCH_MAX: usize = 64;
@@ -28,7 +28,7 @@ pub struct Responder {
 }
 
 struct Stream {
-    responses: Sink,
+    responses: LeaderMessages,
     /// Whether the last grant has made the agent idle.
     is_idle: bool,
     /// Whether a heartbeat was requested since that grant.
@@ -37,7 +37,7 @@ struct Stream {
 }
 
 impl Responder {
-    pub fn add_stream(&mut self, stream: u64, responses: Sink) {
+    pub fn add_stream(&mut self, stream: u64, responses: LeaderMessages) {
         self.streams.insert(
             stream,
             Stream {
@@ -66,19 +66,13 @@ impl Responder {
         self.streams.remove(&stream);
     }
 
-    pub fn handle_output(
-        &mut self,
-        stream: u64,
-        output: StreamOutput,
-        extension: v1::OrderExtension,
-        now: Instant,
-    ) {
+    pub fn handle_output(&mut self, stream: u64, output: StreamOutput, now: Instant) {
         match output {
             StreamOutput::Welcome(welcome) => {
                 self.send_response(stream, Ok(v1::LeaderMessage::from_welcome(welcome)));
             }
-            StreamOutput::Order(order) => {
-                self.handle_order(stream, *order, extension, now);
+            StreamOutput::Order(order, extension) => {
+                self.handle_order(stream, *order, *extension, now);
             }
             StreamOutput::Refuse(why) => {
                 self.send_response(stream, Err(refused(&why)));
@@ -158,7 +152,7 @@ impl Responder {
         if self
             .streams
             .get(&stream)
-            .is_some_and(|open| !open.responses.try_send(response))
+            .is_some_and(|open| open.responses.try_send(response.map(Box::new)).is_err())
         {
             self.streams.remove(&stream);
         }
@@ -167,57 +161,50 @@ impl Responder {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_api::v1::session_response::Response;
     use tokio::sync::mpsc::{Receiver, channel};
 
     use super::*;
 
-    type Agent = Receiver<Result<Box<v1::SessionResponse>, Status>>;
+    type Agent = Receiver<Result<Box<v1::LeaderMessage>, Status>>;
 
     const CAPACITY: usize = 8;
 
-    impl Responder {
-        fn send(&mut self, stream: u64, output: StreamOutput, now: Instant) {
-            self.handle_output(stream, output, v1::OrderExtension::default(), now);
-        }
-    }
-
     fn grant(number: u64, is_idle: bool) -> StreamOutput {
         let idle_ms = if is_idle { 10_000 } else { 0 };
-        StreamOutput::Order(Box::new(v1::NodeOrder {
-            number,
-            lease: 1,
-            idle_ms,
-            ..Default::default()
-        }))
+        StreamOutput::Order(
+            Box::new(v1::NodeOrder {
+                number,
+                lease: 1,
+                idle_ms,
+                ..Default::default()
+            }),
+            Box::default(),
+        )
     }
 
     fn poll(number: u64) -> StreamOutput {
-        StreamOutput::Order(Box::new(v1::NodeOrder {
-            number,
-            report_now: true,
-            ..Default::default()
-        }))
+        StreamOutput::Order(
+            Box::new(v1::NodeOrder {
+                number,
+                report_now: true,
+                ..Default::default()
+            }),
+            Box::default(),
+        )
     }
 
     /// The numbers of the orders that have arrived.
     fn receive(agent: &mut Agent) -> Vec<u64> {
-        let responses = std::iter::from_fn(|| agent.try_recv().ok()?.ok()?.response);
-        responses
-            .filter_map(|it| {
-                if let Response::Order(order) = it {
-                    Some(order.number)
-                } else {
-                    None
-                }
-            })
+        let messages = std::iter::from_fn(|| agent.try_recv().ok()?.ok());
+        messages
+            .filter_map(|message| Some(message.order?.number))
             .collect()
     }
 
     fn connect(responder: &mut Responder, stream: u64, is_idle: bool) -> Agent {
         let (responses, mut agent) = channel(CAPACITY);
-        responder.add_stream(stream, Sink::Plain(responses));
-        responder.send(stream, grant(1, is_idle), Instant::now());
+        responder.add_stream(stream, responses);
+        responder.handle_output(stream, grant(1, is_idle), Instant::now());
         assert_eq!(receive(&mut agent), [1], "the first grant never waits");
         agent
     }
@@ -232,9 +219,9 @@ mod tests {
 
         let now = Instant::now();
         for stream in 0..1_000 {
-            responder.send(stream, poll(2), now);
+            responder.handle_output(stream, poll(2), now);
         }
-        responder.send(1_000, grant(2, false), now);
+        responder.handle_output(1_000, grant(2, false), now);
         assert_eq!(receive(&mut watched), [2]);
         assert!(idle.iter().all(Receiver::is_empty));
         assert_eq!(responder.oldest_poll(), Some(now));
@@ -256,14 +243,14 @@ mod tests {
             .collect();
 
         for stream in 0..1_000 {
-            responder.send(stream, grant(2, true), Instant::now());
+            responder.handle_output(stream, grant(2, true), Instant::now());
         }
         assert_eq!(
             (responder.has_backlog(), responder.oldest_poll()),
             (true, None)
         );
 
-        responder.send(999, poll(3), Instant::now());
+        responder.handle_output(999, poll(3), Instant::now());
         responder.send_batch();
         assert_eq!(receive(&mut idle[999]), [2, 3]);
         assert_eq!(
@@ -279,10 +266,10 @@ mod tests {
             let mut agent = connect(&mut responder, 1, true);
             assert!(responder.may_delay_heartbeat(1));
 
-            responder.send(1, poll(2), Instant::now());
+            responder.handle_output(1, poll(2), Instant::now());
             assert!(!responder.may_delay_heartbeat(1));
 
-            responder.send(1, last, Instant::now());
+            responder.handle_output(1, last, Instant::now());
             assert_eq!(receive(&mut agent), expected);
         }
     }
@@ -294,7 +281,7 @@ mod tests {
 
         for number in 0..=CAPACITY as u64 {
             assert!(responder.has_stream(1));
-            responder.send(1, grant(2 + number, true), Instant::now());
+            responder.handle_output(1, grant(2 + number, true), Instant::now());
         }
         assert!(!responder.has_stream(1));
     }

@@ -27,8 +27,6 @@ pub struct PodPath {
     pub source: Option<IpAddr>,
     /// With `None`, the traffic is dropped.
     pub exit: Option<Exit>,
-    /// The Node whose agent would ignore the Pod's destinations, and so send from a wrong source.
-    pub outdated_node: Option<Name>,
 }
 
 impl RoutedPod {
@@ -43,7 +41,6 @@ impl RoutedPod {
             egress: egress.clone(),
             source: None,
             exit: None,
-            outdated_node: None,
         };
         let paths: Vec<PodPath> = egresses
             .into_iter()
@@ -134,12 +131,7 @@ impl RoutedPod {
             address: address.to_string(),
             pod_uid: self.selection.uid.to_string(),
             node: self.selection.node.to_string(),
-            // An old agent drops all traffic of a Pod that is selected and has no source.
-            selected: !egress.is_empty()
-                || self
-                    .paths
-                    .iter()
-                    .any(|it| it.outdated_node.as_ref() == Some(&self.selection.node)),
+            selected: !egress.is_empty(),
             source,
             egress_node,
             realised,

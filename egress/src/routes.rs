@@ -54,11 +54,6 @@ pub struct Routes {
     reported: HashSet<Name>,
     /// The Nodes that have sent this leader any report.
     known_agents: HashSet<Name>,
-    /// The Nodes whose agents do not support destinations, the Pods of each Egress that are
-    /// therefore blocked, and whether those have changed.
-    old_agents: HashSet<Name>,
-    blocked_pods: Index,
-    has_blocked_pods_changed: bool,
 }
 
 #[derive(Default)]
@@ -262,8 +257,8 @@ impl Routes {
     }
 
     /// Assigns egress IPs and port blocks to the dirty Pods. The agents must have reported their
-    /// routes before. Returns whether [`Routes::explain_old_agent_drop`] may have changed.
-    pub fn assign_sources(&mut self) -> bool {
+    /// routes before.
+    pub fn assign_sources(&mut self) {
         let unsettled = std::mem::take(&mut self.dirty_pods);
         // Restore all previous assignments before making new ones.
         if !self.previous_sources.is_empty() {
@@ -278,7 +273,6 @@ impl Routes {
         if self.is_listed {
             self.previous_sources = HashMap::new();
         }
-        std::mem::take(&mut self.has_blocked_pods_changed)
     }
 
     fn restore_sources(&mut self, address: IpAddr) {
@@ -350,22 +344,10 @@ impl Routes {
             source: *source,
             may_move,
         });
-        // An old Egress Node can serve a Pod's default, because the Pod's Node sends it nothing
-        // else.
-        let own_node = (!pod.by_destination.is_empty()).then_some(&pod.node);
-        let egress_node = exit
-            .map(|it| &it.node)
-            .filter(|_| pod.egress.as_ref() != Some(egress));
-        let outdated_node = own_node
-            .into_iter()
-            .chain(egress_node)
-            .find(|node| self.old_agents.contains(*node))
-            .cloned();
         PodPath {
             egress: egress.clone(),
             source: exit.map(|it| it.address).or(*source),
-            exit: exit.filter(|_| outdated_node.is_none()).cloned(),
-            outdated_node,
+            exit: exit.cloned(),
         }
     }
 
@@ -408,32 +390,6 @@ impl Routes {
                 .get(node)
                 .into_iter()
                 .for_each(|address| self.update_indexes(address, true));
-        }
-    }
-
-    /// The reason why an old agent blocks a Pod's traffic through an Egress. With `None`, checks
-    /// any Pod.
-    pub fn explain_old_agent_drop(&self, egress: &Name, pod: Option<IpAddr>) -> Option<String> {
-        let pod = pod.or_else(|| self.blocked_pods.0.get(egress)?.first().copied())?;
-        self.pods
-            .get(&pod)?
-            .find_path(egress)?
-            .outdated_node
-            .as_ref()
-            .map(describe_old_agent)
-    }
-
-    pub fn has_old_agent(&self, node: &Name) -> bool {
-        self.old_agents.contains(node)
-    }
-
-    /// Records whether a Node's agent is too old to support destinations.
-    pub fn set_old_agent(&mut self, node: &Name, is_old: bool) {
-        if is_old && self.old_agents.insert(node.clone()) {
-            self.dirty_pods.extend(self.pods_by_node.get(node));
-        } else if !is_old && self.old_agents.remove(node) {
-            self.dirty_pods
-                .extend(self.blocked_pods.0.values().flatten());
         }
     }
 
@@ -649,10 +605,6 @@ impl Routes {
         };
         for path in &pod.paths {
             self.pods_by_egress.set(&path.egress, address, is_in);
-            if path.outdated_node.is_some() {
-                self.blocked_pods.set(&path.egress, address, is_in);
-                self.has_blocked_pods_changed = true;
-            }
         }
         for node in pod.nodes() {
             self.pods_by_node.set(node, address, is_in);
@@ -662,10 +614,6 @@ impl Routes {
             }
         }
     }
-}
-
-pub fn describe_old_agent(node: &Name) -> String {
-    format!("the agent on Node {node} is too old for Egress destinations: upgrade it")
 }
 
 /// The keys whose values differ, or that only one of two maps has.

@@ -257,8 +257,12 @@ impl Sessions {
         };
         let had_unconfirmed_set = self.witnesses.has_unconfirmed_set();
         if let Some(identity) = agent.identity() {
-            self.witnesses
-                .handle_report(node, identity, report.witness.clone(), now);
+            self.witnesses.handle_report(
+                node,
+                identity,
+                report.witness.clone().unwrap_or_default(),
+                now,
+            );
             let boot = identity.boot.clone();
             agent.long_lease.follow_boot(&boot, had_unconfirmed_set);
         }

@@ -7,7 +7,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use holdfast_api::v1;
 use holdfast_bridge::gateway::GatewayView;
 use holdfast_k8s_status::Realisation;
 use holdfast_raft::Node;
@@ -26,7 +25,7 @@ use crate::recorder::propose;
 use crate::renewer::Renewer;
 use crate::replica_nodes::find_replica_hosts;
 use crate::responder::Responder;
-use crate::streams::{Event, EventKind, TermEvent};
+use crate::streams::Event;
 use crate::watchlist::SMALL_CLUSTER;
 
 /// The most requests that wait for the coordinator. Half are reserved for renewals, and last 100
@@ -39,7 +38,6 @@ const HISTORY_PAGES: u64 = 32;
 
 enum Request {
     Input(Input),
-    Heartbeat(Input, Box<v1::ReportExtension>),
     Query(Box<dyn FnOnce(&Coordinator) + Send>),
 }
 
@@ -74,11 +72,6 @@ impl Term {
     /// Runs until it is dropped. It outlasts a lost quorum, after which the replica may lead the
     /// same term again.
     pub async fn run(self, events: mpsc::Receiver<Event>) {
-        self.serve(events).await;
-    }
-
-    /// Like [`Term::run`], and also for streams with extensions.
-    pub async fn serve(self, events: mpsc::Receiver<impl Into<TermEvent>>) {
         let (requests, queued) = mpsc::channel(QUEUE_MAX);
         let (outputs, unsent) = mpsc::unbounded_channel();
         let term = self.clone();
@@ -107,9 +100,9 @@ impl Term {
     /// Ends when the coordinator does.
     async fn run_renewer(
         &self,
-        mut events: mpsc::Receiver<impl Into<TermEvent>>,
+        mut events: mpsc::Receiver<Event>,
         requests: mpsc::Sender<Request>,
-        mut outputs: mpsc::UnboundedReceiver<(u64, StreamOutput, v1::OrderExtension)>,
+        mut outputs: mpsc::UnboundedReceiver<(u64, StreamOutput)>,
     ) -> Option<()> {
         let mut renewer = Renewer::new(self.gateway.options.lease);
         let mut responder = Responder::default();
@@ -120,11 +113,11 @@ impl Term {
                 .send_if_modified(|last| std::mem::replace(last, oldest_poll) != oldest_poll);
 
             let event = tokio::select! {
-                Some(event) = events.recv() => event.into().0,
+                Some(event) = events.recv() => event,
                 output = outputs.recv() => {
-                    let (stream, output, extension) = output?;
+                    let (stream, output) = output?;
                     renewer.handle_output(stream, &output);
-                    self.send_output(&mut responder, stream, output, extension);
+                    self.send_output(&mut responder, stream, output);
                     continue;
                 }
                 () = &mut connections_ready, if responder.has_backlog() => {
@@ -136,19 +129,19 @@ impl Term {
 
             // The heartbeats of idle agents wait for a tick, because waking a thread costs more
             // than handling one.
-            let can_wait = matches!(&event, EventKind::Reported { stream, .. } if responder.may_delay_heartbeat(*stream));
+            let can_wait = matches!(&event, Event::Reported { stream, .. } if responder.may_delay_heartbeat(*stream));
 
             let mut renewal = None;
             let request = match event {
-                EventKind::Opened {
+                Event::Opened {
                     hello,
                     stream,
-                    sink,
+                    responses,
                 } => {
-                    responder.add_stream(stream, sink);
+                    responder.add_stream(stream, responses);
                     Request::Input(Input::Opened { stream, hello })
                 }
-                EventKind::Reported {
+                Event::Reported {
                     node,
                     stream,
                     report,
@@ -163,18 +156,16 @@ impl Term {
                         responder.close_stream(stream);
                         continue;
                     }
-                    let input = Input::Heartbeat {
+                    Request::Input(Input::Heartbeat {
                         node,
                         stream,
                         report,
+                        extension,
                         is_renewed: renewal.is_some(),
-                    };
-                    Request::Heartbeat(input, Box::new(extension))
+                    })
                 }
-                EventKind::Closed { node, stream } => {
-                    Request::Input(Input::Closed { node, stream })
-                }
-                EventKind::Describe(answer) => {
+                Event::Closed { node, stream } => Request::Input(Input::Closed { node, stream }),
+                Event::Describe(answer) => {
                     let view = self.gateway.view.clone();
                     Request::Query(Box::new(move |coordinator| {
                         drop(
@@ -182,7 +173,7 @@ impl Term {
                         );
                     }))
                 }
-                EventKind::Explain {
+                Event::Explain {
                     pod,
                     destination,
                     answer,
@@ -200,23 +191,17 @@ impl Term {
                 && let Some(grant) =
                     renewer.finish_renewal(renewal, self.is_leader(), caught_up, Instant::now())
             {
-                let order = StreamOutput::Order(Box::new(grant));
-                self.send_output(&mut responder, stream, order, v1::OrderExtension::default());
+                let order = StreamOutput::Order(Box::new(grant), Box::default());
+                self.send_output(&mut responder, stream, order);
             }
         }
     }
 
-    fn send_output(
-        &self,
-        responder: &mut Responder,
-        stream: u64,
-        output: StreamOutput,
-        extension: v1::OrderExtension,
-    ) {
-        if matches!(&output, StreamOutput::Order(order) if order.lease != 0) {
+    fn send_output(&self, responder: &mut Responder, stream: u64, output: StreamOutput) {
+        if matches!(&output, StreamOutput::Order(order, _) if order.lease != 0) {
             self.gateway.metrics.renewals.inc();
         }
-        responder.handle_output(stream, output, extension, Instant::now());
+        responder.handle_output(stream, output, Instant::now());
     }
 
     /// The longest time for which a heartbeat may have waited to be read, or the request for one to
@@ -233,7 +218,7 @@ impl Term {
     async fn run_coordinator(
         &self,
         mut requests: mpsc::Receiver<Request>,
-        outputs: mpsc::UnboundedSender<(u64, StreamOutput, v1::OrderExtension)>,
+        outputs: mpsc::UnboundedSender<(u64, StreamOutput)>,
     ) {
         let Term { node, gateway, .. } = self;
         let _exclusive = gateway.coordinator_lock.lock().await;
@@ -314,14 +299,7 @@ impl Term {
                 coordinator.set_cni_bypass(verdict.err());
             }
             for output in coordinator.finish_turn(turn) {
-                let extension = coordinator.take_extension(&output);
-                self.execute_output(
-                    output,
-                    extension,
-                    &outputs,
-                    &mut proposals,
-                    &mut unpublished,
-                );
+                self.execute_output(output, &outputs, &mut proposals, &mut unpublished);
             }
 
             // Otherwise each new leader would show a bypassed IP as working, and open its Pod's
@@ -361,14 +339,6 @@ impl Term {
         match request {
             Request::Input(input) => {
                 coordinator.handle_input(input, is_pod_running, Instant::now());
-            }
-            Request::Heartbeat(input, extension) => {
-                coordinator.handle_extended_input(
-                    input,
-                    *extension,
-                    is_pod_running,
-                    Instant::now(),
-                );
             }
             Request::Query(answer) => answer(&*coordinator),
         }
@@ -429,13 +399,12 @@ impl Term {
     fn execute_output(
         &self,
         output: Output,
-        extension: v1::OrderExtension,
-        streams: &mpsc::UnboundedSender<(u64, StreamOutput, v1::OrderExtension)>,
+        streams: &mpsc::UnboundedSender<(u64, StreamOutput)>,
         proposals: &mut JoinSet<(Rows, Proposal)>,
         unpublished: &mut Option<BTreeMap<(Name, IpAddr), Realisation>>,
     ) {
         match output {
-            Output::Stream(stream, output) => drop(streams.send((stream, output, extension))),
+            Output::Stream(stream, output) => drop(streams.send((stream, output))),
             Output::Propose(rows, action) => {
                 let node = self.node.clone();
                 let term = self.number;

@@ -36,8 +36,6 @@ impl SentTopology {
 /// How much of the topology one order may contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Portion {
-    /// The topology in one piece, for an agent of an earlier release.
-    Whole,
     AllParts,
     SomeParts,
 }
@@ -67,11 +65,6 @@ impl Topology {
     }
 
     pub fn fill_order(&self, sent: &mut SentTopology, portion: Portion, order: &mut v1::NodeOrder) {
-        if portion == Portion::Whole {
-            order.topology = Some(self.whole.clone());
-            sent.version = self.version;
-            return;
-        }
         sent.digests.resize(PARTS, 0);
         for (part, digest) in self
             .parts
@@ -165,20 +158,5 @@ mod tests {
             connect(agent, cluster(1), Portion::AllParts),
             (PARTS, Some(cluster(1)))
         );
-    }
-
-    #[test]
-    fn parts_replace_the_whole_topology_of_an_earlier_release() {
-        let agent = &mut Parts::default();
-        for (nodes, portion) in [
-            (3, Portion::AllParts),
-            (4, Portion::Whole),
-            (3, Portion::AllParts),
-        ] {
-            assert_eq!(
-                connect(agent, cluster(nodes), portion).1,
-                Some(cluster(nodes))
-            );
-        }
     }
 }

@@ -39,8 +39,7 @@ struct WitnessState {
     identity: Identity,
     is_open: bool,
     last_heartbeat: Instant,
-    /// `None` for an older agent. Its successor cannot vouch before it has reported to a leader.
-    report: Option<v1::WitnessReport>,
+    report: v1::WitnessReport,
     /// The time of its last vouch, and the time at which it first reported its current generation.
     quiet_since: Instant,
     generation_since: Instant,
@@ -158,13 +157,10 @@ impl WitnessSets {
         &mut self,
         node: &Name,
         identity: &Identity,
-        mut report: Option<v1::WitnessReport>,
+        mut report: v1::WitnessReport,
         now: Instant,
     ) {
-        let sets = report
-            .as_mut()
-            .map(|it| std::mem::take(&mut it.sets))
-            .unwrap_or_default();
+        let sets = std::mem::take(&mut report.sets);
         self.learn_sets(node, sets.iter().filter_map(from_message).collect(), now);
 
         let longest = self
@@ -195,11 +191,8 @@ impl WitnessSets {
             return self.record_identity(node, identity);
         };
 
-        let differs = |field: fn(&v1::WitnessReport) -> u64| {
-            it.report.as_ref().map(field) != report.as_ref().map(field)
-        };
-        let has_vouched = differs(|it| it.vouches);
-        let has_moved_on = differs(|it| it.generation);
+        let has_vouched = it.report.vouches != report.vouches;
+        let has_moved_on = it.report.generation != report.generation;
         it.quiet_since = if has_vouched { now } else { it.quiet_since };
         it.generation_since = if has_moved_on {
             now
@@ -212,10 +205,9 @@ impl WitnessSets {
             it.last_quiet
         };
 
-        let received = report.as_ref().map_or(0, |it| it.received);
         it.answered_roll_call = it
             .pending_roll_call
-            .take_if(|(number, _)| received >= *number)
+            .take_if(|(number, _)| report.received >= *number)
             .map(|(_, at)| at)
             .or(it.answered_roll_call);
 
@@ -365,9 +357,6 @@ impl WitnessSets {
         now: Instant,
     ) -> Option<RangeInclusive<Instant>> {
         match self.find_evidence(set, member, now)? {
-            Evidence::Agent(it) if it.report.is_none() => {
-                Some(it.quiet_since + longest_lease(set)..=now)
-            }
             Evidence::Agent(it) => {
                 Some(it.quiet_since + longest_lease(set)..=it.answered_roll_call?)
             }
@@ -403,10 +392,7 @@ impl WitnessSets {
                 .iter()
                 .filter_map(|member| match self.find_evidence(set, member, now)? {
                     Evidence::Agent(it) => {
-                        let has_left = it
-                            .report
-                            .as_ref()
-                            .is_none_or(|it| it.generation > set.generation);
+                        let has_left = it.report.generation > set.generation;
                         has_left.then_some(it.generation_since.min(it.quiet_since))
                     }
                     Evidence::Gone(since) => (now >= since + longest_lease(set)).then_some(since),
@@ -501,16 +487,12 @@ impl WitnessSets {
                     .answered_roll_call
                     .is_none_or(|at| at < needed || now >= at + ROLL_CALL_INTERVAL_MIN);
                 let is_member = || self.members().any(|it| it == node);
-                it.is_open
-                    && it.report.is_some()
-                    && it.pending_roll_call.is_none()
-                    && is_stale
-                    && is_member()
+                it.is_open && it.pending_roll_call.is_none() && is_stale && is_member()
             })
     }
 
     pub fn has_unsent(&self, node: &Name, now: Instant) -> bool {
-        let lacks_config = |it: &WitnessState| it.is_open && it.report.is_some() && !it.has_config;
+        let lacks_config = |it: &WitnessState| it.is_open && !it.has_config;
         (self.are_own && self.witness_reports.get(node).is_some_and(lacks_config))
             || self.needs_poll(node, now)
     }
@@ -526,10 +508,7 @@ impl WitnessSets {
         it.pending_roll_call = it
             .pending_roll_call
             .or(is_to_call.then_some((order.number, now)));
-        if let Some(current) = self
-            .sets
-            .last()
-            .filter(|_| self.are_own && it.report.is_some())
+        if let Some(current) = self.sets.last().filter(|_| self.are_own)
             && !std::mem::replace(&mut it.has_config, true)
         {
             // Its report of the new generation retires the earlier sets.

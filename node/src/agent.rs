@@ -96,6 +96,7 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
         node,
         machine: identity,
         boot: boot.id.clone(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
     };
     let node = agent.node.clone();
     let directory = Directory(data_dir);

@@ -228,7 +228,7 @@ impl Controller {
         }
         let addresses = parse_addresses(&answer.addresses)
             .ok_or_else(|| ControllerError::Unreachable(format!("invalid response: {answer:?}")))?;
-        // An older leader sends no UID, and accepts no request without one.
+        // Some container runtimes pass no UID.
         let pod_uid = if add.pod.uid.is_empty() {
             answer.pod_uid
         } else {

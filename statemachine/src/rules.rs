@@ -24,6 +24,10 @@ use crate::outcome::Rejection;
 /// The highest cluster version that this build supports.
 pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 7 } else { 6 };
 
+/// The lowest cluster version under which this build serves. It applies the entries of a stored log
+/// under earlier ones, and its leader then raises the version.
+pub const FLOOR: Rules = 6;
+
 /// With cluster version 7, a named owner's address comes from the last of the pools that it names,
 /// instead of the first.
 #[cfg(feature = "next-rules")]

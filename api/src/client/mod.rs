@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_backoff::ExponentialBackoff;
-use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -314,32 +313,12 @@ impl Client {
     /// Opens the session of an agent at the first endpoint. It has no deadline, and is not retried.
     pub async fn session(
         &self,
-        requests: impl futures::Stream<Item = v1::SessionRequest> + Send + 'static,
-    ) -> Result<Streaming<v1::SessionResponse>, Status> {
+        requests: impl futures::Stream<Item = v1::AgentMessage> + Send + 'static,
+    ) -> Result<Streaming<v1::LeaderMessage>, Status> {
         Ok(gateway(self.endpoints[0].channel(&self.access))
             .session(self.build_request(requests))
             .await?
             .into_inner())
-    }
-
-    /// Like [`Client::session`], with the messages that have extensions.
-    pub async fn extended_session(
-        &self,
-        requests: impl futures::Stream<Item = v1::AgentMessage> + Send + 'static,
-    ) -> Result<Streaming<v1::LeaderMessage>, Status> {
-        let channel = self.endpoints[0].channel(&self.access);
-        let mut grpc =
-            tonic::client::Grpc::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-        grpc.ready()
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?;
-
-        let path = PathAndQuery::from_static("/holdfast.v1.Gateway/Session");
-        let codec = tonic_prost::ProstCodec::default();
-        let response = grpc
-            .streaming(self.build_request(requests), path, codec)
-            .await?;
-        Ok(response.into_inner())
     }
 
     fn build_request<Q>(&self, message: Q) -> Request<Q> {

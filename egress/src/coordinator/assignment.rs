@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::Instant;
 
-use holdfast_api::gateway::{SHARED_BLOCK, SMALL_HAND_OVER_MAX};
+use holdfast_api::gateway::SHARED_BLOCK;
 use holdfast_api::v1;
 use holdfast_bridge::gateway::FloatingReports;
 use holdfast_k8s_objects::cilium::EGRESS_PREFIX;
@@ -15,7 +15,6 @@ use tracing::debug;
 
 use super::Coordinator;
 use crate::explain::Explainer;
-use crate::features::{Feature, RequiredFeatures};
 use crate::messages::Turn;
 use crate::placements::Item;
 use crate::ports::SharedPorts;
@@ -178,8 +177,8 @@ impl Coordinator {
                 None
             };
 
-            // An agent of 0.3.0 or earlier names no block, and uses the one in its routes. At its
-            // first report, those are an earlier leader's.
+            // An agent names no block for an IP without a routed Pod, and will use the one in its
+            // routes. At its first report, those are an earlier leader's.
             if block / 2 != SHARED_BLOCK {
                 if let Some(ports) = known
                     && agent.last_heartbeat.is_some()
@@ -193,34 +192,11 @@ impl Coordinator {
             // routes that a new leader has adopted, which may be stale.
             if placed_here.contains(&(address, hosted.epoch)) {
                 let mut ports = SharedPorts::from_route(block, node.clone(), true);
-                ports.record_use(node, block, hosted.epoch);
+                ports.record_use(block, hosted.epoch);
                 self.shared_ports.insert(address, ports);
             } else if let Some(ports) = known {
-                ports.record_use(node, block, hosted.epoch);
+                ports.record_use(block, hosted.epoch);
             }
-        }
-    }
-
-    /// An agent of 0.3.0 or earlier does not name its shared ports, and cuts its list only at its
-    /// limit. A stalled agent may release an IP that another Node has hosted since, and lacks that
-    /// Node's connections.
-    pub(super) fn complete_earlier_hand_overs(&self, node: &Name, hand_overs: &mut [v1::HandOver]) {
-        let is_whole = hand_overs
-            .iter()
-            .map(|hand_over| hand_over.connections.len())
-            .sum::<usize>()
-            < SMALL_HAND_OVER_MAX;
-
-        for hand_over in hand_overs
-            .iter_mut()
-            .filter(|hand_over| is_whole && hand_over.shared_block.is_none())
-        {
-            let ports = hand_over
-                .address
-                .parse()
-                .ok()
-                .and_then(|address| self.shared_ports.get(&address));
-            hand_over.shared_block = ports.and_then(|ports| ports.find_block_of(node));
         }
     }
 
@@ -243,11 +219,6 @@ impl Coordinator {
         );
         self.states.set_floating_reports(reports);
 
-        self.needed_features().annotate_states(
-            &self.placements,
-            &self.sessions.agents,
-            &mut states,
-        );
         self.outputs.extend(self.states.update(
             &self.metrics,
             turn,
@@ -256,28 +227,6 @@ impl Coordinator {
             &self.traffic,
             states,
         ));
-    }
-
-    /// The pools that need a feature which older agents lack.
-    pub(super) fn needed_features(&self) -> RequiredFeatures {
-        let routed = self
-            .bgp
-            .routed_pools()
-            .map(|pool| (pool.clone(), Feature::RoutedIps));
-        let steered = self
-            .placements
-            .steered_pools()
-            .into_iter()
-            .map(|pool| (pool.clone(), Feature::Steering));
-        let tagged = self
-            .placements
-            .pools
-            .iter()
-            .filter(|pool| pool.message.vlan != 0);
-        routed
-            .chain(steered)
-            .chain(tagged.map(|pool| (pool.name.clone(), Feature::Vlans)))
-            .collect()
     }
 
     /// `None` until every agent has reported or is lost.
@@ -295,11 +244,6 @@ impl Coordinator {
             .collect();
         self.add_warnings(&mut described.sessions);
         self.bgp.annotate_sessions(&mut described.sessions);
-        self.needed_features().annotate_sessions(
-            &self.placements,
-            &self.sessions.agents,
-            &mut described.sessions,
-        );
         Some(described)
     }
 
@@ -399,7 +343,6 @@ impl Coordinator {
             .or_else(|| self.find_bypass(item))
             .or_else(|| self.health.find_ip_fault(node, item.address).cloned())
             .or_else(|| self.find_mapping_fault(item.address, node))
-            .or_else(|| self.routes.explain_old_agent_drop(&item.egress, None))
             .or_else(|| others.find_map(cut_off))
             .or_else(|| {
                 Some(

@@ -26,7 +26,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use holdfast_api::v1;
 use holdfast_bridge::gateway::{Cluster, Update};
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{Ledger, Name, Revision};
@@ -86,8 +85,6 @@ pub struct Coordinator {
     last_tick: Instant,
     last_review: Instant,
     outputs: Vec<Output>,
-    /// By stream. A turn has at most one order for each.
-    order_extensions: BTreeMap<u64, v1::OrderExtension>,
 
     placements: Placements,
     ledger_copy: LedgerCopy,
@@ -184,7 +181,6 @@ impl Coordinator {
             last_tick: now,
             last_review: now,
             outputs: Vec::new(),
-            order_extensions: BTreeMap::new(),
             placements,
             ledger_copy: LedgerCopy::Current,
             liveness: ledger.liveness(),
@@ -230,23 +226,13 @@ impl Coordinator {
         is_pod_running: impl Fn(&str) -> bool,
         now: Instant,
     ) {
-        self.handle_extended_input(input, v1::ReportExtension::default(), is_pod_running, now);
-    }
-
-    /// The same, with the extension of a heartbeat.
-    pub fn handle_extended_input(
-        &mut self,
-        input: Input,
-        extension: v1::ReportExtension,
-        is_pod_running: impl Fn(&str) -> bool,
-        now: Instant,
-    ) {
         match input {
             Input::Opened { stream, hello } => self.handle_opened(stream, hello, now),
             Input::Heartbeat {
                 node,
                 stream,
                 report,
+                extension,
                 is_renewed,
             } => {
                 let is_current = self
@@ -254,7 +240,7 @@ impl Coordinator {
                     .get(&node)
                     .is_some_and(|open| open.id == stream);
                 if is_current {
-                    self.handle_heartbeat(&node, *report, extension, is_pod_running, now);
+                    self.handle_heartbeat(&node, *report, *extension, is_pod_running, now);
                 }
                 // The Node has that lease, even if its heartbeat has just been ignored.
                 if let Some(agent) = self.sessions.agents.get_mut(&node).filter(|_| is_renewed) {
@@ -452,9 +438,8 @@ impl Coordinator {
             || self.health.has_faults()
             || self.failed_ips.has_timers()
             || self.readiness.has_timers();
-        self.has_changed |= self.bgp.prune_lost_nodes(&self.placements, |node| {
-            self.health.latest_report(node).is_some()
-        });
+        self.bgp
+            .prune_lost_nodes(|node| self.health.latest_report(node).is_some());
         self.review_traffic(turn.now);
         self.outputs.push(Output::FailoverBlocker(
             self.sessions.failover_blocker(turn.now),

@@ -118,7 +118,6 @@ impl Coordinator {
             &self.placements,
             &self.sessions.agents,
             &self.health,
-            &self.needed_features(),
             &self.unready_networks,
             &self.failed_ips,
             now,
@@ -188,7 +187,7 @@ impl Coordinator {
             None if self.unready_networks.contains(node) => {
                 "the Node's network is not ready".to_owned()
             }
-            None => "the Node's agent is too old for the pool".to_owned(),
+            None => "the Node cannot serve the pool".to_owned(),
         };
         info!(%node, ?pools, why, "excluding a Node from pools");
         self.outputs

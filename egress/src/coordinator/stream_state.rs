@@ -10,6 +10,8 @@ use crate::topology::SentTopology;
 #[derive(Default)]
 pub(super) struct Stream {
     pub(super) id: u64,
+    /// As in [`Hello`](crate::Hello).
+    pub(super) has_version: bool,
     pub(super) pod_uid: Option<String>,
     pub(super) stop: Option<Stop>,
     pub(super) topology: SentTopology,

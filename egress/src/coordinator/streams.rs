@@ -12,10 +12,11 @@ use ipnet::IpNet;
 use super::Coordinator;
 use super::stream_state::Stream;
 use crate::floating_map::Mappings;
-use crate::lease::{IDLE_HEARTBEAT_INTERVAL, Identity};
+use crate::lease::{Agent, IDLE_HEARTBEAT_INTERVAL, Identity};
 use crate::messages::{Hello, Output, Proposal, Rows, StreamOutput};
 use crate::options::to_millis;
 use crate::placements::Host;
+use crate::skew::flag_unsupported_agent;
 use crate::topology::Portion;
 
 /// The most unwatched agents that get a deferred order in one tick.
@@ -102,6 +103,7 @@ impl Coordinator {
                     machine,
                     boot,
                 },
+            has_version,
             pod_uid,
             is_fresh,
             ..
@@ -127,6 +129,7 @@ impl Coordinator {
             node,
             Stream {
                 id,
+                has_version,
                 pod_uid,
                 ..Stream::default()
             },
@@ -183,6 +186,10 @@ impl Coordinator {
             return self.close_stream(node);
         }
 
+        if self.streams.get(node).is_some_and(|open| !open.has_version) {
+            flag_unsupported_agent(&mut report, &extension);
+        }
+
         let stop = self.plan_stop(node, &mut report, &extension, is_pod_running, now);
         if self
             .placements
@@ -198,7 +205,6 @@ impl Coordinator {
         self.admit_egress_nodes_named_in_routes(node, &report.routes, now);
         self.record_routes(node, &mut report);
         self.record_used_ports(node, &report);
-        self.complete_earlier_hand_overs(node, &mut report.hand_overs);
         self.emit_new_warnings(node, &report);
         self.traffic.handle_report(node, &mut report);
         if report.health.is_some() {
@@ -244,18 +250,9 @@ impl Coordinator {
     }
 
     fn record_routes(&mut self, node: &Name, report: &mut v1::NodeReport) {
-        if report.witness.is_some() {
-            self.routes.mark_applied(node, report.applied);
-        }
-        self.routes.set_old_agent(node, report.witness.is_none());
-        if report.witness.is_none() || report.health.is_some() {
-            self.routes.set_keeps_ports(
-                node,
-                report
-                    .health
-                    .as_ref()
-                    .is_none_or(|health| health.keeps_source_ports),
-            );
+        self.routes.mark_applied(node, report.applied);
+        if let Some(health) = &report.health {
+            self.routes.set_keeps_ports(node, health.keeps_source_ports);
         }
         self.adopt_shared_ports(&report.routes);
         self.routes
@@ -289,9 +286,6 @@ impl Coordinator {
 
     /// Returns whether the Node's health has changed.
     fn record_health(&mut self, node: &Name, report: &mut v1::NodeReport, now: Instant) -> bool {
-        if report.witness.is_none() && self.health.latest_report(node).is_some() {
-            self.health.retain(|other| other != node);
-        }
         let Some(mut health) = report.health.take() else {
             return false;
         };
@@ -300,8 +294,8 @@ impl Coordinator {
         } else {
             IDLE_HEARTBEAT_INTERVAL
         };
-        let has_new_peers = self.bgp.handle_report(node, &mut health);
-        self.health.handle_report(node, health, idle, now) || has_new_peers
+        self.bgp.handle_report(node, &mut health);
+        self.health.handle_report(node, health, idle, now)
     }
 
     /// Schedules an assignment after an agent's state has changed. A new leader does not watch the
@@ -318,10 +312,9 @@ impl Coordinator {
     }
 
     pub(super) fn send_due_orders(&mut self, now: Instant) {
-        self.order_extensions.clear();
         self.due.append(&mut self.sessions.pending_orders);
         if self.states.is_initialized() {
-            self.has_changed |= self.routes.assign_sources();
+            self.routes.assign_sources();
             self.due.append(&mut self.routes.take_changed_nodes());
         }
         for node in std::mem::take(&mut self.due) {
@@ -331,15 +324,12 @@ impl Coordinator {
                 self.close_stream(&node);
             } else if let Some(stream) = self.streams.get(&node).map(|open| open.id) {
                 let order = self.build_order(&node, now);
-                if let Some(order) = &order {
-                    let extension = self.build_extension(&node, order);
-                    self.order_extensions.insert(stream, extension);
-                }
                 let delegation = self.update_delegation(&node, order.as_ref(), now);
-                let outputs = order
-                    .map(|order| StreamOutput::Order(Box::new(order)))
-                    .into_iter()
-                    .chain(delegation);
+                let order = order.map(|order| {
+                    let extension = self.build_extension(&node, &order);
+                    StreamOutput::Order(Box::new(order), Box::new(extension))
+                });
+                let outputs = order.into_iter().chain(delegation);
                 self.outputs
                     .extend(outputs.map(|output| Output::Stream(stream, output)));
             }
@@ -366,14 +356,6 @@ impl Coordinator {
         let number = order.filter(|_| agent.has_assignments())?.number;
         stream.is_delegated = true;
         Some(StreamOutput::Delegate { until, number })
-    }
-
-    /// The extension that belongs to an output of the last turn. Only an order has one.
-    pub fn take_extension(&mut self, output: &Output) -> v1::OrderExtension {
-        let Output::Stream(stream, StreamOutput::Order(_)) = output else {
-            return v1::OrderExtension::default();
-        };
-        self.order_extensions.remove(stream).unwrap_or_default()
     }
 
     fn build_extension(&mut self, node: &Name, order: &v1::NodeOrder) -> v1::OrderExtension {
@@ -445,22 +427,17 @@ impl Coordinator {
         let mut order = self.sessions.next_order(node, has_more, now)?;
 
         // An agent would interpret routes without assignments as an empty assignment.
-        if let Some(agent) = self
+        if self
             .sessions
             .agents
             .get(node)
-            .filter(|agent| agent.has_assignments())
+            .is_some_and(Agent::has_assignments)
         {
             if has_topology {
-                let parts = if self.sessions.watchlist.contains(node) {
+                let portion = if self.sessions.watchlist.contains(node) {
                     Portion::AllParts
                 } else {
                     Portion::SomeParts
-                };
-                let portion = if agent.is_of_earlier_release() {
-                    Portion::Whole
-                } else {
-                    parts
                 };
                 self.topology
                     .fill_order(&mut stream.topology, portion, &mut order);

@@ -233,56 +233,6 @@ fn a_pod_that_needs_an_address_gets_one_that_passes_traffic() {
     assert_eq!(sources(&mut routes, 3), "444");
 }
 
-#[test]
-fn traffic_is_dropped_and_reported_where_an_old_agent_would_give_it_a_wrong_source() {
-    let mut routes = Routes::default();
-    routes.set_sources(
-        [
-            ("e".into(), vec![exit(1, "b")]),
-            ("f".into(), vec![exit(2, "c")]),
-        ]
-        .into(),
-    );
-    routes.set_pod(pod_ip(0), Some(pod("a", Some("e"), Some("f"))));
-    routes.set_pod(pod_ip(1), Some(pod("a", None, Some("f"))));
-    routes.set_pod(pod_ip(2), Some(pod("a", Some("e"), None)));
-    let mut with_old = |old: &str| {
-        for node in NODES {
-            routes.set_old_agent(&node.into(), node == old);
-        }
-        let has_changed = routes.assign_sources();
-        let faults = ["e", "f"].map(|it| {
-            routes
-                .explain_old_agent_drop(&it.into(), None)
-                .is_some_and(|why| why.contains("too old"))
-        });
-        let scoped = routes.build_route(pod_ip(1)).expect("it is a Pod");
-        (
-            has_changed,
-            sources(&mut routes, 3),
-            scoped.selected,
-            scoped.by_destination[0].source.is_empty(),
-            faults,
-        )
-    };
-    assert_eq!(
-        with_old("b"),
-        (false, "1-1".to_owned(), false, false, [false, false])
-    );
-    assert_eq!(
-        with_old("c"),
-        (true, "1-1".to_owned(), false, true, [false, true])
-    );
-    assert_eq!(
-        with_old("a"),
-        (true, "--1".to_owned(), true, true, [true, true])
-    );
-    assert_eq!(
-        with_old("none"),
-        (true, "1-1".to_owned(), false, false, [false, false])
-    );
-}
-
 const EGRESSES: [(&str, Balance); 3] = [
     ("first", Balance::First),
     ("spread", Balance::Spread),

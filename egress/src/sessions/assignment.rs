@@ -66,8 +66,8 @@ fn check_floating_host<'a>(
 ) -> Result<&'a Agent, AddressState> {
     match agent {
         Some(agent) if agent.ignores_floating_ips => Err(AddressState::Blocked(format!(
-            "the agent on Node {node} is too old for floating IPs, or runs with --egress-cilium, \
-             so the Pod's outbound traffic may leak under another source"
+            "the agent on Node {node} runs with --egress-cilium or must be upgraded, so the \
+             Pod's outbound traffic may leak under another source"
         ))),
         Some(agent) if agent.may_host_ips() || agent.keeps_floating_ips() => Ok(agent),
         Some(Agent { error, .. }) if !error.is_empty() => Err(AddressState::Blocked(format!(
@@ -497,9 +497,6 @@ impl Sessions {
             Place::Nowhere => Err(AddressState::Unplaced),
             Place::Refused(why) => Err(AddressState::Blocked(why.clone())),
             Place::On(node) => match self.agents.get(node) {
-                Some(agent) if agent.ignores_vlans && item.assignment.vlan != 0 => Err(
-                    AddressState::Blocked(format!("Node {node} cannot tag its frames")),
-                ),
                 agent if item.is_floating() => {
                     Ok((node, check_floating_host(address, node, agent)?))
                 }

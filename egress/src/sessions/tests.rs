@@ -194,15 +194,38 @@ fn a_lease_is_cleared_only_by_members_that_intersect_every_majority() {
         let names = &["a", "b", "c", "d", "e"][..members];
         for quiet in [needed - 1, needed] {
             let mut sets = witnesses(vec![witness_set(1, names)], start);
-            // An agent without a witness report cannot vouch.
-            names[..quiet]
-                .iter()
-                .for_each(|node| sets.handle_report(&(*node).into(), &identity(), None, start));
+            let placements = Placements {
+                nodes: names
+                    .iter()
+                    .map(|node| ((*node).into(), Host::default()))
+                    .collect(),
+                ..Placements::default()
+            };
+            let report = |received| v1::WitnessReport {
+                received,
+                ..Default::default()
+            };
+            for node in &names[..quiet] {
+                sets.handle_report(&(*node).into(), &identity(), report(0), start);
+            }
+            let answer_roll_call = |sets: &mut WitnessSets, number, now| {
+                sets.update_roll_calls(&placements, Some(now), start, now);
+                for node in names[..quiet].iter().map(|node| (*node).into()) {
+                    let mut order = v1::NodeOrder {
+                        number,
+                        ..Default::default()
+                    };
+                    sets.fill_order(&node, &mut order, now);
+                    sets.handle_report(&node, &identity(), report(number), now);
+                }
+            };
 
+            answer_roll_call(&mut sets, 1, start + LEASE);
             assert!(
                 !sets.have_cleared(start, start + LEASE),
                 "they may have vouched before they reported"
             );
+            answer_roll_call(&mut sets, 2, start + seconds(10));
             assert_eq!(
                 sets.have_cleared(start, start + seconds(10)),
                 quiet == needed,
@@ -224,7 +247,7 @@ fn the_last_vouch_of_a_retired_set_must_expire() {
         generation: 2,
         ..Default::default()
     };
-    sets.handle_report(&"a".into(), &identity(), Some(report), moved_on);
+    sets.handle_report(&"a".into(), &identity(), report, moved_on);
 
     let row = sets.prepare_proposal(
         &[].into(),

@@ -72,11 +72,7 @@ impl WitnessSets {
                 .get(node)
                 .is_some_and(|it| !it.is_excluded_from_witnesses())
         };
-        let declines = |it: &WitnessState| {
-            it.report
-                .as_ref()
-                .is_some_and(|report| !report.is_candidate)
-        };
+        let declines = |it: &WitnessState| !it.report.is_candidate;
 
         let declining = self
             .witness_reports
@@ -91,8 +87,7 @@ impl WitnessSets {
         agents: &BTreeMap<Name, Agent>,
         placements: &Placements,
     ) -> bool {
-        let is_candidate =
-            |it: &WitnessState| it.report.as_ref().is_some_and(|report| report.is_candidate);
+        let is_candidate = |it: &WitnessState| it.report.is_candidate;
         let is_usable = |host: &Host| {
             host.uid == it.node_uid && !host.is_stopped && !host.is_excluded_from_witnesses()
         };

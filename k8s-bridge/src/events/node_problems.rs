@@ -18,6 +18,7 @@ use crate::watch::Objects;
 
 /// A report ends this long after its agent's last heartbeat. That outlasts a restart of the agent.
 const EXPIRY: Duration = Duration::from_mins(1);
+const OUTDATED: &str = "the agent is older than the controller: upgrade the agent";
 /// The minimum interval between the Events of one Node, however often its problems change.
 const EVENT_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// The API server forgets an Event after an hour.
@@ -37,6 +38,7 @@ struct State {
 #[derive(Debug)]
 struct Reported {
     problems: Vec<String>,
+    is_outdated: bool,
     at: Instant,
     /// The problems of the last Events, and their time.
     emitted: Option<(Vec<String>, Instant)>,
@@ -73,9 +75,10 @@ impl NodeProblems {
     }
 
     /// Replaces the problems of a Node, and emits a Warning for each if they are new.
-    pub fn report(&self, node: &Name, problems: Vec<String>, now: Instant) {
+    /// An outdated agent gets none, because every rolling upgrade has those.
+    pub fn report(&self, node: &Name, problems: Vec<String>, is_outdated: bool, now: Instant) {
         let mut state = self.0.lock();
-        if problems.is_empty() && !state.nodes.contains_key(node) {
+        if problems.is_empty() && !is_outdated && !state.nodes.contains_key(node) {
             return;
         }
         let objects = state.objects.upgrade();
@@ -83,6 +86,7 @@ impl NodeProblems {
         let emitted = state.nodes.remove(node).and_then(|it| it.emitted);
         let mut reported = Reported {
             problems,
+            is_outdated,
             at: now,
             emitted,
         };
@@ -109,9 +113,15 @@ impl NodeProblems {
         state
             .nodes
             .retain(|_, it| now.saturating_duration_since(it.at) < EXPIRY);
-        let faulty = state.nodes.iter().filter(|(_, it)| !it.problems.is_empty());
-        faulty
-            .map(|(node, it)| (node.clone(), it.problems.clone()))
+        let listed = state.nodes.iter().map(|(node, reported)| {
+            let mut problems = reported.problems.clone();
+            if reported.is_outdated {
+                problems.push(OUTDATED.to_owned());
+            }
+            (node.clone(), problems)
+        });
+        listed
+            .filter(|(_, problems)| !problems.is_empty())
             .collect()
     }
 }
@@ -140,9 +150,9 @@ mod tests {
         let all = NodeProblems::default();
         let start = Instant::now();
         for node in ["a", "b"] {
-            all.report(&node.into(), vec!["no uplink".to_owned()], start);
+            all.report(&node.into(), vec!["no uplink".to_owned()], false, start);
         }
-        all.report(&"a".into(), Vec::new(), start);
+        all.report(&"a".into(), Vec::new(), false, start);
         assert_eq!(
             all.list(start),
             [("b".into(), vec!["no uplink".to_owned()])]
@@ -151,10 +161,23 @@ mod tests {
     }
 
     #[test]
+    fn an_outdated_agent_is_listed_until_it_is_upgraded() {
+        let all = NodeProblems::default();
+        let now = Instant::now();
+
+        all.report(&"a".into(), Vec::new(), true, now);
+        assert_eq!(all.list(now), [("a".into(), vec![OUTDATED.to_owned()])]);
+
+        all.report(&"a".into(), Vec::new(), false, now);
+        assert_eq!(all.list(now), []);
+    }
+
+    #[test]
     fn events_follow_changes_within_the_rate_limit_and_are_repeated() {
         let start = Instant::now();
         let mut reported = Reported {
             problems: Vec::new(),
+            is_outdated: false,
             at: start,
             emitted: None,
         };

@@ -44,15 +44,6 @@ impl CniSettings {
             list_calico_objects(client, "FelixConfiguration"),
         );
 
-        // The role of 0.5.0 may get this one ConfigMap, but list none.
-        if cilium
-            .as_ref()
-            .is_err_and(|error| error.status_code() == Some(403))
-            && let Ok(config) = cilium::get_trusted_config(client).await
-        {
-            self.cilium_configs = Vec::from_iter(config);
-        }
-
         let cilium = cilium.map(|all| self.cilium_configs = all);
         let calico = calico.map(|all| self.calico_nodes = all);
         let felix = felix.map(|all| self.felix_configs = all);

@@ -644,7 +644,7 @@ fn a_connection_survives_only_if_its_server_sees_the_same_source() {
             false,
         ),
         (
-            "an older leader",
+            "a cold start, which names no Egress",
             Mapping {
                 egress: String::new(),
                 ..tunnelled.clone()

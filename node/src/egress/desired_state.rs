@@ -59,14 +59,11 @@ pub struct Pool {
 
 impl DesiredState {
     /// Whether an IP has passed to another Egress than a route names. A new leader sends
-    /// assignments before it knows the Pods. Egresses may share a static IP, and the routes of
-    /// 0.1.0 name none.
+    /// assignments before it knows the Pods. Egresses may share a static IP.
     pub fn is_reassigned(&self, source: IpAddr, egress: &str) -> bool {
-        !egress.is_empty()
-            && self
-                .assignments
-                .get(&source)
-                .is_some_and(|assignment| assignment.epoch != 0 && assignment.egress != egress)
+        self.assignments
+            .get(&source)
+            .is_some_and(|assignment| assignment.epoch != 0 && assignment.egress != egress)
     }
 
     /// Whether the leader has withdrawn the assignment of this epoch.

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use holdfast_api::gateway::NO_POD_INTERFACE;
 use holdfast_api::v1;
 
 use super::plan::Plan;
@@ -27,7 +26,7 @@ impl Plan<'_> {
             };
 
             let why = if !self.floating.local.contains_key(address) {
-                format!("{NO_POD_INTERFACE} with {pod}")
+                format!("the agent finds no interface of the Pod with {pod}")
             } else if is_on_bridge() && sysctl(&format!("bridge/{call}")) != Some(1) {
                 format!("replies on the Pod's bridge would bypass NAT: set net.bridge.{call}=1")
             } else {

@@ -221,7 +221,7 @@ async fn open_stream(
     };
     send_hello();
     let client = replica.build_client(replica.read_token()?, HANDSHAKE_TIMEOUT)?;
-    let mut responses = client.extended_session(ReceiverStream::new(unsent)).await?;
+    let mut responses = client.session(ReceiverStream::new(unsent)).await?;
     let lent = controller.client().borrow_connection(&client);
 
     let first = loop {

@@ -42,11 +42,7 @@ pub async fn run(
     let (results, from_writer) = mpsc::unbounded_channel();
     spawn_writer(state.clone(), transactions, results)?;
 
-    let witness = Witness::open(
-        controller.agent.node.clone(),
-        run_dir.join("witnesses"),
-        fence.is_inherited(),
-    )?;
+    let witness = Witness::open(controller.agent.node.clone(), run_dir.join("witnesses"));
 
     let (to_plane, events) = std::sync::mpsc::channel();
     let (to_session, from_plane) = mpsc::unbounded_channel();

@@ -62,23 +62,18 @@ impl Witness {
         }
     }
 
-    /// `is_stale` means that an agent without witness support has run since the file was written,
-    /// so the leader no longer counts on this witness.
-    pub fn open(node: String, file: PathBuf, is_stale: bool) -> io::Result<Witness> {
-        if is_stale {
-            files::remove_if_exists(&file)?;
-        }
+    pub fn open(node: String, file: PathBuf) -> Witness {
         let config = fs::read(&file)
             .ok()
             .and_then(|bytes| WitnessConfig::decode(&*bytes).ok())
             .unwrap_or_default();
-        Ok(Witness::new(
+        Witness::new(
             node,
             config,
             Box::new(move |it| {
                 files::write_atomically(&file, &it.encode_to_vec(), 0o600).map(drop)
             }),
-        ))
+        )
     }
 
     pub fn configure(&mut self, config: WitnessConfig) -> io::Result<()> {
@@ -223,8 +218,7 @@ fn a_lease_is_renewed_only_by_a_majority_of_leaderless_witnesses_that_have_the_k
     let now = Instant::now();
     let lease = Duration::from_secs(3);
     let open = |node: &str, generation| {
-        let mut agent =
-            Witness::open(node.to_owned(), dir.path().join(node), false).expect("opens");
+        let mut agent = Witness::open(node.to_owned(), dir.path().join(node));
         let own_key = |witness| derive_key(&[generation], witness);
         let keys = ["a", "b", "c"]
             .map(|witness| (witness.to_owned(), derive_key(&own_key(witness), node)))

@@ -89,7 +89,6 @@ impl FitnessMonitor {
         self.readings.lock().leader = inputs;
     }
 
-    /// A member of 0.4.0 sends no vitals. It counts as fast, and as not known to reach anything.
     pub(crate) fn record_peer(&self, node: NodeId, vitals: Option<Vitals>) {
         let vitals = vitals.unwrap_or_default();
         let mut readings = self.readings.lock();

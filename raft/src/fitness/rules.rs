@@ -340,11 +340,7 @@ impl Fitness {
 
     /// Whether a replica with these vitals can win an election in time.
     pub(crate) fn syncs_in_time(&self, vitals: &Vitals) -> bool {
-        match vitals.log_sync_ms {
-            Some(time) => time < ELECTION_SYNC_MAX * self.unit_ms,
-            // An older replica begins its next election before slower syncs have ended the last.
-            None => vitals.longest_delay_ms.max(vitals.oldest_operation_ms) < self.unit_ms / 3,
-        }
+        vitals.log_sync_ms() < ELECTION_SYNC_MAX * self.unit_ms
     }
 
     /// Counts the followers that have this problem with the leader, and do not cause it.

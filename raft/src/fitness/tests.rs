@@ -180,15 +180,12 @@ fn no_leader_resigns_for_an_election_that_would_take_too_long() {
     };
     let slow = assess(&with_sync(2));
     let too_slow = assess(&with_sync(4));
-    let mut older = slow.vitals;
-    older.log_sync_ms = None;
 
     assert_eq!(find_successor(&stuck, &[slow.vitals; 2]), Some(0));
     assert_eq!(
         find_successor(&stuck, &[slow.vitals, too_slow.vitals]),
         None
     );
-    assert_eq!(find_successor(&stuck, &[older; 2]), None);
 
     assert_eq!(slow.describe_slow_disk(true), None);
     assert!(

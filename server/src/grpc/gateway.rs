@@ -10,9 +10,7 @@ use futures::stream::{BoxStream, TryStreamExt};
 use holdfast_api::gateway::REPORT_BYTES_MAX;
 use holdfast_api::v1;
 use holdfast_api::v1::gateway_server::{self, GatewayServer};
-use holdfast_egress::{
-    Event, Gateway, Hello, LeaderMessages, Term, TermEvent, may_serve_agents, record,
-};
+use holdfast_egress::{Event, Gateway, Hello, LeaderMessages, Term, may_serve_agents, record};
 use holdfast_raft::Node;
 use holdfast_statemachine::session::{Liveness, PutSessions};
 use holdfast_statemachine::{Action, Ledger, Mode};
@@ -44,7 +42,7 @@ const BGP_PEERS_MAX: usize = 64;
 const TERM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The channel to the term's task, while this replica is the leader.
-type TermSender = Option<mpsc::Sender<TermEvent>>;
+type TermSender = Option<mpsc::Sender<Event>>;
 
 pub struct GatewayService {
     node: Node,
@@ -83,8 +81,8 @@ impl GatewayService {
         )
     }
 
-    /// Adds the service. Sessions get a route of their own, which takes precedence over tonic's
-    /// wildcard.
+    /// Adds the service. Sessions get an [`unbuffered`] route of their own, which takes precedence
+    /// over tonic's wildcard.
     pub fn add_routes(self, routes: Routes) -> Routes {
         let service = Arc::new(self);
         let routes = routes.add_service(GatewayServer::from_arc(service.clone()));
@@ -128,6 +126,7 @@ impl GatewayService {
         let (responses, unsent) = mpsc::channel(ORDERS_MAX);
         let hello = Hello {
             agent,
+            has_version: hello.is_some_and(|id| !id.version.is_empty()),
             pod_uid: caller.pod_uid.clone(),
             node_uid: caller.node_uid.clone(),
             is_fresh: self.leading.borrow().is_some(),
@@ -162,7 +161,7 @@ impl GatewayService {
             .clone()
             .ok_or_else(|| unavailable("this replica is not the leader", None))?;
         let (asked, answer) = oneshot::channel();
-        drop(term.send(question(asked).into()).await);
+        drop(term.send(question(asked)).await);
         answer
             .await
             .ok()
@@ -188,7 +187,7 @@ async fn run_leader_terms(
                     await_adoption(&node).await;
                     begin.send_replace(true);
                     Term::new(node.clone(), term, gateway.clone())
-                        .serve(events)
+                        .run(events)
                         .await;
                 }
                 // The sessions stay in the ledger, because their leases may still run.
@@ -263,9 +262,13 @@ async fn forward_reports(
     let agent = hello.agent.clone();
     let stream = rand::random();
     let is_open = responses.downgrade();
-    term.send(TermEvent::opened(hello, stream, responses))
-        .await
-        .ok()?;
+    term.send(Event::Opened {
+        hello,
+        stream,
+        responses,
+    })
+    .await
+    .ok()?;
     loop {
         let request = tokio::select! {
             request = requests.message() => request.ok().flatten().filter(|_| is_open.strong_count() > 0),
@@ -279,18 +282,22 @@ async fn forward_reports(
             }
 
             sanitize_report(&mut report);
-            let extension = request.extension.unwrap_or_default();
-            term.send(TermEvent::reported(
-                agent.node.clone(),
+            term.send(Event::Reported {
+                node: agent.node.clone(),
                 stream,
-                report,
-                extension,
-            ))
+                report: Box::new(report),
+                extension: Box::new(request.extension.unwrap_or_default()),
+            })
             .await
             .ok()?;
         }
     }
-    term.send(TermEvent::closed(agent.node, stream)).await.ok()
+    term.send(Event::Closed {
+        node: agent.node,
+        stream,
+    })
+    .await
+    .ok()
 }
 
 /// Truncates a report's texts and strips control characters, because they may end up in a status.
@@ -335,15 +342,13 @@ fn sanitize_report(report: &mut v1::NodeReport) {
 
 #[tonic::async_trait]
 impl gateway_server::Gateway for GatewayService {
-    type SessionStream = BoxStream<'static, Result<v1::SessionResponse, Status>>;
+    type SessionStream = BoxStream<'static, Result<v1::LeaderMessage, Status>>;
 
-    /// Never called: the route of [`GatewayService::add_routes`] takes precedence, because these
-    /// types would lose the extensions.
     async fn session(
         &self,
-        _: Request<Streaming<v1::SessionRequest>>,
+        request: Request<Streaming<v1::AgentMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        Err(Status::internal("sessions have a route of their own"))
+        self.open_session(request).await
     }
 
     async fn describe(

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::gate_checker::GateChecker;
-use crate::machine::{Machine, Release};
+use crate::machine::Machine;
 use crate::ports::PortChecker;
 
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl Checker {
         self.find_lost_floating_ip(machines)
     }
 
-    /// A Pod loses its floating IP only with its Node's lease, or if the agent is rolled back.
+    /// A Pod loses its floating IP only with its Node's lease.
     fn find_lost_floating_ip(&mut self, machines: &[Machine]) -> Option<String> {
         if let Some((ip, node)) = self.kept_ip
             && !machines[node].hosts_ip(ip)
@@ -65,9 +65,8 @@ impl Checker {
             return Some(format!("n{node} has lost {ip}, which it had to keep"));
         }
 
-        self.floating_hosts.retain(|_, node| {
-            self.healthy.contains(node) && machines[*node].release >= Release::Fifth
-        });
+        self.floating_hosts
+            .retain(|_, node| self.healthy.contains(node));
 
         let (ip, node) = self
             .floating_hosts

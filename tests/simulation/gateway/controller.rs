@@ -44,7 +44,6 @@ struct Leader {
     last_turn: Instant,
     inputs: VecDeque<Input>,
     /// One for each heartbeat in `inputs`.
-    extensions: VecDeque<v1::ReportExtension>,
     proposals: VecDeque<(Instant, (Rows, Action))>,
     listed_pods: Option<BTreeMap<IpAddr, PodAddress>>,
     /// The assignments that it has sent since they were last checked, each with its stream.
@@ -86,18 +85,21 @@ impl Leader {
                 Request::Hello(hello) => Input::Opened { stream, hello },
                 Request::Close => Input::Closed { node, stream },
                 Request::Heartbeat(report, extension) => {
-                    self.extensions.push_back(extension);
                     let renewal = self.renewer.begin_renewal(stream, &report, now);
                     if let Some(grant) = renewal.and_then(|it| {
                         self.renewer
                             .finish_renewal(it, is_leader, self.last_turn, now)
                     }) {
-                        network.send_response(stream, StreamOutput::Order(Box::new(grant)));
+                        network.send_response(
+                            stream,
+                            StreamOutput::Order(Box::new(grant), Box::default()),
+                        );
                     }
                     Input::Heartbeat {
                         node,
                         stream,
                         report,
+                        extension: Box::new(extension),
                         is_renewed: renewal.is_some(),
                     }
                 }
@@ -121,15 +123,7 @@ impl Leader {
                 .any(|it| *it.name == *uid && it.is_pod_running())
         };
         for input in self.inputs.drain(..) {
-            let extension = self
-                .extensions
-                .pop_front_if(|_| matches!(input, Input::Heartbeat { .. }));
-            self.coordinator.handle_extended_input(
-                input,
-                extension.unwrap_or_default(),
-                is_pod_running,
-                now,
-            );
+            self.coordinator.handle_input(input, is_pod_running, now);
         }
         if let Some(ledger) = ledger.filter(|_| self.coordinator.needs_ledger()) {
             self.coordinator.read_ledger(ledger);
@@ -143,14 +137,13 @@ impl Leader {
             wall_clock: network.wall_clock(),
             lag: Duration::ZERO,
         }) {
-            let extension = self.coordinator.take_extension(&output);
             if let Output::Stream(id, output) = output {
-                if let StreamOutput::Order(order) = &output {
+                if let StreamOutput::Order(order, _) = &output {
                     let assigned = order.assignments.iter().flat_map(|all| &all.items);
                     self.assigned.extend(assigned.map(|it| (id, it.clone())));
                 }
                 self.renewer.handle_output(id, &output);
-                network.send_extended(id, output, extension);
+                network.send_response(id, output);
             } else {
                 others.push(output);
             }
@@ -424,7 +417,6 @@ impl Controller {
                 inputs,
                 proposals,
                 listed_pods,
-                extensions: VecDeque::new(),
                 assigned: Vec::new(),
             });
             self.faults

@@ -10,7 +10,7 @@ use holdfast_statemachine::owner_kind::name_floating_owner;
 
 use crate::controller::ControllerFault;
 use crate::floating_set::{FloatingPod, FloatingSet, NAMESPACE, floating_ip};
-use crate::machine::{NodeFault, Release};
+use crate::machine::NodeFault;
 use crate::scenarios::{FAILOVER, FOREVER, start};
 use crate::world::World;
 
@@ -68,10 +68,10 @@ impl World {
             .or_else(|| (0..self.machines.len()).find_map(|node| self.find_wrong_map(node)))
     }
 
-    /// The Node of the ordinal's Pod, if its agent knows floating IPs.
+    /// The Node of the ordinal's Pod, if it has an agent.
     fn find_expected_host(&self, ordinal: u8) -> Option<usize> {
         let node = self.api.floating.pods.get(&ordinal)?.node;
-        (self.machines[node].running_release() >= Some(Release::Fifth)).then_some(node)
+        self.machines[node].has_agent().then_some(node)
     }
 
     fn find_wrong_host(&self, ordinal: u8) -> Option<String> {
@@ -101,23 +101,14 @@ impl World {
         );
         let state = self.api.status.get(&key).map(|shown| &shown.state);
 
-        let is_right = match (machine.running_release(), state) {
-            (
-                Some(Release::Fifth | Release::Sixth | Release::Current),
-                Some(Realised::On(node)),
-            ) => *node == machine.name && pod.ip.is_some(),
-            (
-                Some(Release::Fifth | Release::Sixth | Release::Current),
-                Some(Realised::Impaired(node, _)),
-            ) => *node == machine.name && pod.ip.is_none(),
-            (Some(release), Some(Realised::Blocked(why))) => {
-                release < Release::Fifth && why.contains("too old")
-            }
-            (None, Some(Realised::Pending(why) | Realised::Blocked(why))) => {
+        let is_right = match (machine.has_agent(), state) {
+            (true, Some(Realised::On(node))) => *node == machine.name && pod.ip.is_some(),
+            (true, Some(Realised::Impaired(node, _))) => *node == machine.name && pod.ip.is_none(),
+            (false, Some(Realised::Pending(why) | Realised::Blocked(why))) => {
                 let is_passing = machine.passing_ips().contains(&key.1);
                 why.contains(if is_passing { "long lease" } else { "leak" })
             }
-            (None, Some(Realised::Impaired(_, why))) => why.contains("long lease"),
+            (false, Some(Realised::Impaired(_, why))) => why.contains("long lease"),
             _ => false,
         };
         (!is_right).then(|| format!("{} on {} has the status {state:?}", pod.name, machine.name))
@@ -125,7 +116,7 @@ impl World {
 
     fn find_wrong_map(&self, node: usize) -> Option<String> {
         let machine = &self.machines[node];
-        if machine.running_release() < Some(Release::Fifth) || !machine.faults.is_empty() {
+        if !machine.has_agent() || !machine.faults.is_empty() {
             return None;
         }
 
@@ -169,7 +160,7 @@ pub const LONGEST_WAIT: u64 = 312_000;
 
 /// A cluster with idle Nodes, in which `HOST` has the egress IPs and one floating IP.
 pub fn start_with_pod() -> World {
-    let mut world = start(HOST + 1, Release::Current);
+    let mut world = start(HOST + 1);
     world.start_floating_pod(0, HOST);
     world.settle_floating_ips(2_000);
     world.run_for(2_000);
@@ -279,20 +270,25 @@ fn a_restored_placement_has_a_new_epoch() {
     assert!(world.machines[HOST].hosts_ip(floating_ip(0)));
 }
 
-/// Pins the checker's exemption for a Node whose agent is rolled back.
 #[test]
-fn an_old_agent_hosts_no_floating_ip_until_it_is_upgraded() {
+fn an_agent_that_maps_no_floating_ips_hosts_none() {
     let mut world = start_with_pod();
-    world.checker.healthy.insert(HOST);
 
-    for (release, is_hosted) in [(Release::Third, false), (Release::Current, true)] {
-        world.machines[HOST].release = release;
-        world.machines[HOST].terminate_agent(true, &mut world.network);
-        world.run_for(8_000);
+    world.machines[HOST].tamper = Some(|report| report.floating_digest = None);
+    world.machines[HOST].terminate_agent(true, &mut world.network);
+    world.run_for(8_000);
+    assert!(!world.machines[HOST].hosts_ip(floating_ip(0)));
+    let key = (name_floating_owner(NAMESPACE, "db-0"), floating_ip(0));
+    let state = &world.api.status[&key].state;
+    assert!(
+        matches!(state, Realised::Blocked(why) if why.contains("must be upgraded")),
+        "{state:?}"
+    );
 
-        world.settle_floating_ips(0);
-        assert_eq!(world.machines[HOST].hosts_ip(floating_ip(0)), is_hosted);
-    }
+    world.machines[HOST].tamper = None;
+    world.machines[HOST].terminate_agent(true, &mut world.network);
+    world.run_for(8_000);
+    world.settle_floating_ips(0);
 }
 
 /// A readiness gate opens on this status, and stays open.

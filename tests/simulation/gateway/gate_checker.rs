@@ -7,8 +7,7 @@ use holdfast_statemachine::Name;
 
 use crate::api::Api;
 use crate::floating_set::{FloatingPod, floating_ip};
-use crate::gateway_probes::NOTICE_TIME;
-use crate::machine::{Machine, NodeFault, Release};
+use crate::machine::{Machine, NodeFault};
 
 /// How old a report may be when the leader acts on it: the time that its agent needs to notice a
 /// fault, and a lease.
@@ -42,7 +41,7 @@ impl GateChecker {
             if !pod.is_gate_open
                 && machine.hosts_ip(floating_ip(*ordinal))
                 && self.mapped.contains(&pod.uid)
-                && self.has_way_out(pod.node, machine, now)
+                && self.has_way_out(pod.node, now)
             {
                 self.last_worked.insert(pod.uid.clone(), now);
             }
@@ -59,10 +58,7 @@ impl GateChecker {
             }
 
             let is_known = api.nodes.get(node).is_some_and(|object| !object.is_deleted);
-            if is_known
-                && machine.faults.is_empty()
-                && machine.running_release() >= Some(Release::Fifth)
-            {
+            if is_known && machine.faults.is_empty() && machine.has_agent() {
                 self.steady_since.entry(node).or_insert(now);
             } else {
                 self.steady_since.remove(&node);
@@ -90,11 +86,9 @@ impl GateChecker {
             return;
         };
 
-        // An agent of 0.5.0 confirms only the epoch, which precedes the Pod IP.
-        let needs_pod_ip = machine.last_release > Release::Fifth;
         let is_mapped = map
             .iter()
-            .any(|item| *item.pod_uid == *pod.uid && !(needs_pod_ip && item.pod_ip.is_empty()));
+            .any(|item| *item.pod_uid == *pod.uid && !item.pod_ip.is_empty());
         if is_mapped {
             self.mapped.insert(pod.uid.clone());
         } else {
@@ -103,16 +97,10 @@ impl GateChecker {
     }
 
     /// A site where no Node has a gateway only talks to its LAN.
-    fn has_way_out(&self, node: usize, machine: &Machine, now: Instant) -> bool {
-        // An older agent does not probe again for a new Pod.
-        let notice_time = match machine.last_release {
-            Release::Current => Duration::ZERO,
-            _ => NOTICE_TIME,
-        };
-        let lost_since = self.gateway_lost_since.get(&node);
+    fn has_way_out(&self, node: usize, now: Instant) -> bool {
         let mut steady = self.steady_since.values();
 
-        lost_since.is_none_or(|since| now < *since + notice_time)
+        !self.gateway_lost_since.contains_key(&node)
             || !steady.any(|since| now >= *since + STEADY_TIME)
     }
 }

@@ -11,7 +11,7 @@ use rand::RngExt;
 
 use crate::floating::{HOST, LONGEST_WAIT, NEXT, start_with_pod};
 use crate::floating_set::{NAMESPACE, floating_ip};
-use crate::machine::{NodeFault, Release};
+use crate::machine::NodeFault;
 use crate::read_variable;
 use crate::scenarios::{FOREVER, start};
 use crate::world::World;
@@ -90,10 +90,6 @@ enum Event {
 fn run_history(seed: u64) {
     let mut world = World::new(seed, 6);
     world.controller.small_cluster = if seed.is_multiple_of(2) { 4 } else { 64 };
-    if seed.is_multiple_of(5) {
-        world.machines[0].release = Release::Sixth;
-        world.machines[1].release = Release::Fifth;
-    }
     world.run_for(16_000);
     world.start_floating_pod(0, 0);
     world.start_floating_pod(1, 1);
@@ -265,29 +261,26 @@ fn the_first_node_to_reach_a_new_ledger_is_not_taken_for_the_only_one() {
     assert!(!world.is_gate_open(1));
 }
 
-/// Pins the checker's exemption for older agents, which do not probe again for a new Pod.
 #[test]
-fn only_an_older_agent_opens_a_gate_on_an_answer_from_before_the_pod() {
-    for release in [Release::Fifth, Release::Sixth, Release::Current] {
-        let mut world = start(HOST + 1, release);
-        world.run_for(5_000);
+fn an_answer_from_before_the_pod_opens_no_gate() {
+    let mut world = start(HOST + 1);
+    world.run_for(5_000);
 
-        world.add_fault(NEXT, NodeFault::GatewayLost, FOREVER);
-        world.start_floating_pod(0, NEXT);
-        world.run_for(3_000);
-        assert_eq!(world.is_gate_open(0), release != Release::Current);
+    world.add_fault(NEXT, NodeFault::GatewayLost, FOREVER);
+    world.start_floating_pod(0, NEXT);
+    world.run_for(3_000);
+    assert!(!world.is_gate_open(0));
 
-        // By now, every agent has noticed the fault.
-        world.run_for(4_000);
-        world.start_floating_pod(1, NEXT);
-        world.run_for(15_000);
-        assert!(!world.is_gate_open(1), "{release:?}");
-    }
+    // By now, the agent has noticed the fault.
+    world.run_for(4_000);
+    world.start_floating_pod(1, NEXT);
+    world.run_for(15_000);
+    assert!(!world.is_gate_open(1));
 }
 
 #[test]
 fn a_mapping_counts_while_its_agent_restarts_and_the_site_loses_its_gateway() {
-    let mut world = start(4, Release::Current);
+    let mut world = start(4);
     world.run_for(5_000);
     world.add_fault(0, NodeFault::GatewayLost, FOREVER);
     world.start_floating_pod(0, 0);

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_statemachine::command::{Drain, RaiseRules, Undrain};
-use holdfast_statemachine::rules::NEWEST;
+use holdfast_statemachine::rules::{FLOOR, NEWEST};
 use holdfast_statemachine::{Action, Key, Row};
 use rand::RngExt;
 
@@ -16,7 +16,7 @@ use crate::api::{IPS, NodeObject, egress_ip};
 use crate::controller::ControllerFault;
 use crate::floating::{LONG_WAIT, LONGEST_WAIT};
 use crate::floating_set::FloatingSet;
-use crate::machine::{FloatingLease, NodeFault, Release, StopCause};
+use crate::machine::{FloatingLease, NodeFault, StopCause};
 use crate::ports::{Disturbance, Failovers};
 use crate::world::World;
 
@@ -34,21 +34,13 @@ const GATEWAY_WAIT_MS: u64 = 132_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
     Egresses,
-    /// Also a StatefulSet whose Pods have floating IPs, at cluster version 5.
-    WithFloatingIps,
-    /// The same at the newest version, with outages that outlast the long lease.
+    /// Also a StatefulSet whose Pods have floating IPs. The agents start with the short lease.
+    WithShortLeases,
+    /// The same with outages that outlast the long lease.
     WithLongLeases,
 }
 
 impl Workload {
-    fn last_version(self) -> u32 {
-        if self == Workload::WithFloatingIps {
-            5
-        } else {
-            NEWEST
-        }
-    }
-
     /// How much longer an IP may wait for a Node that is gone.
     fn long_wait(self) -> u64 {
         if self == Workload::Egresses {
@@ -66,7 +58,8 @@ enum Event {
     Pin(u8, usize),
     Cordon(usize),
     ReplaceEgress(u8),
-    Upgrade(usize, Release),
+    /// The agent restarts, and its successor lacks witnesses or not.
+    Upgrade(usize, bool),
     Controller(ControllerFault, u64),
     LeaderChange(u64),
     LeaseChange(u64),
@@ -98,7 +91,6 @@ impl Event {
     fn rate_disturbance(self) -> Disturbance {
         use ControllerFault::{NoLeader, NoQuorum, Paused, Stalled};
         match self {
-            Event::Upgrade(_, release) if release < Release::Fifth => Disturbance::BeyondPromise,
             Event::ReplaceEgress(_)
             | Event::Controller(NoLeader | NoQuorum | Paused, _)
             | Event::LeaderChange(_)
@@ -145,7 +137,8 @@ struct History {
     workload: Workload,
     backup: Vec<(Key, Row)>,
     damage: Damage,
-    oldest_release: Release,
+    /// Whether some agents may run without witnesses.
+    may_lack_witnesses: bool,
     /// Whether some Nodes hand over only a few flows, so that each move may be a failover.
     has_small_hand_overs: bool,
 }
@@ -162,11 +155,9 @@ pub fn run_history(seed: u64, workload: Workload) -> Outcome {
         history.start_floating_pods();
     }
 
-    for round in 0..ROUNDS {
+    for _ in 0..ROUNDS {
         history.begin_round();
-        if round > 0 && history.has_old_agent() && history.draw(3) == 0 {
-            history.upgrade_old_agents();
-        } else if history.draw(3) == 0 {
+        if history.draw(3) == 0 {
             history.strike_one_host();
         } else {
             history.run_overlapping_events();
@@ -183,39 +174,26 @@ pub fn run_history(seed: u64, workload: Workload) -> Outcome {
 
 impl History {
     fn start(seed: u64, workload: Workload) -> History {
-        // Floating IPs need version 5, and agents that forward.
+        // Floating IPs need agents that forward.
         let has_floating_ips = workload != Workload::Egresses;
-        // Cilium policies need version 3.
-        let version = if seed % 5 > 1 || has_floating_ips {
-            workload.last_version()
-        } else if seed.is_multiple_of(3) {
-            3
-        } else {
-            2
-        };
+        let version = if seed % 5 > 1 { NEWEST } else { FLOOR };
         let mut world = World::at_version(seed, [3, 4, 5, 7][(seed % 4) as usize], version);
         let random = &mut world.network.random;
         // In a large cluster, the Nodes that are neither hosts nor witnesses are idle.
         world.controller.small_cluster = if random.random() { 0 } else { 64 };
         let replicas = world.machines.iter().filter(|_| random.random_ratio(1, 3));
         world.controller.replica_hosts = replicas.map(|machine| machine.name.clone()).collect();
-        let oldest_release = [
-            Release::First,
-            Release::Second,
-            Release::Third,
-            Release::Fourth,
-            Release::Fifth,
-            Release::Fifth,
-            Release::Sixth,
-            Release::Current,
-        ][random.random_range(0..8)];
+        let may_lack_witnesses = random.random_ratio(1, 8);
         let has_small_hand_overs = random.random_ratio(1, 4);
         for machine in &mut world.machines {
             // This is just within the leader's margin.
             machine.timer_lag = Duration::from_millis(if random.random() { 480 } else { 0 });
             machine.hand_over_max = (has_small_hand_overs && random.random()).then_some(3);
+            if workload == Workload::WithShortLeases {
+                machine.floating_lease = FloatingLease::Short;
+            }
         }
-        world.machines[0].release = oldest_release;
+        world.machines[0].lacks_witnesses = may_lack_witnesses;
         // Every third history has a Cilium policy, and half of those have agents without a tunnel
         // or witnesses.
         world.api.cilium_gateway = seed.is_multiple_of(3).then(|| serde_json::json!({}));
@@ -223,7 +201,7 @@ impl History {
             .machines
             .iter_mut()
             .for_each(|it| it.is_cilium_mode = seed.is_multiple_of(6) && !has_floating_ips);
-        world.log_event(&(world.controller.small_cluster, oldest_release));
+        world.log_event(&(world.controller.small_cluster, may_lack_witnesses));
         world.expect_within(5_000, "the first placements", World::hosts_all_ips);
         world.run_for(3_000);
 
@@ -236,7 +214,7 @@ impl History {
             world,
             workload,
             damage: Damage::default(),
-            oldest_release,
+            may_lack_witnesses,
             has_small_hand_overs,
         }
     }
@@ -269,31 +247,8 @@ impl History {
         self.update_healthy_nodes();
         self.world.watch_floating_ips();
 
-        let has_old_agent = self.has_old_agent();
-        let ports = &mut self.world.checker.ports;
-        ports.record_recovery();
-        if has_old_agent {
-            ports.record_disturbance(Disturbance::BeyondPromise);
-        }
+        self.world.checker.ports.record_recovery();
         self.world.run_for(1);
-    }
-
-    fn has_old_agent(&self) -> bool {
-        (0..self.world.machines.len()).any(|node| self.is_old_agent(node))
-    }
-
-    fn is_old_agent(&self, node: usize) -> bool {
-        let machine = &self.world.machines[node];
-        machine.release.min(machine.last_release) < Release::Fifth
-    }
-
-    fn upgrade_old_agents(&mut self) {
-        for node in 0..self.world.machines.len() {
-            if self.is_old_agent(node) {
-                self.run_event(Event::Upgrade(node, Release::Current));
-                self.world.run_for(3_000);
-            }
-        }
     }
 
     /// One fault of an IP's host, which is what most clusters see. Its outcome is certain.
@@ -301,10 +256,9 @@ impl History {
         let Some(host) = self.world.find_host(0) else {
             self.world.fail("the cluster is not at rest");
         };
-        let reports_health = self.oldest_release > Release::First;
 
         match self.draw(8) {
-            0 if reports_health => {
+            0 => {
                 self.run_event(Event::Node(host, NodeFault::GatewayLost, FOREVER));
                 self.world.expect_within(
                     GATEWAY_WAIT_MS,
@@ -324,7 +278,7 @@ impl History {
                 self.run_event(Event::Drain(host));
                 self.world.run_for(8_000);
             }
-            1 if !self.has_old_agent() => self.upgrade_with_leader(host),
+            1 => self.upgrade_with_leader(host),
             _ => {
                 let event = self.draw_host_fault(host);
                 self.run_event(event);
@@ -360,7 +314,7 @@ impl History {
         let listing = self.draw(20_000);
         self.world.checker.kept_ip = Some((egress_ip(0), host));
 
-        self.run_event(Event::Upgrade(host, Release::Current));
+        self.run_event(Event::Upgrade(host, false));
         self.run_event(Event::LeaderChange(election));
         self.run_event(Event::Controller(ControllerFault::Listing, listing));
         self.world.run_for(listing + 8_000);
@@ -464,14 +418,7 @@ impl History {
             1 | 27 => Event::Pin(ip, node),
             2 => Event::Cordon(node),
             3 => Event::ReplaceEgress(ip),
-            4 | 5 => Event::Upgrade(
-                node,
-                if random.random() {
-                    self.oldest_release
-                } else {
-                    Release::Current
-                },
-            ),
+            4 | 5 => Event::Upgrade(node, self.may_lack_witnesses && random.random()),
             6 => Event::Controller(ControllerFault::DisksFull, millis * 2),
             7 => Event::Controller(ControllerFault::ApiDown, millis),
             8 => Event::Controller(ControllerFault::Stalled, millis),
@@ -556,8 +503,8 @@ impl History {
                 world.api.generations[usize::from(ip)] += 1;
                 world.api.has_changed = true;
             }
-            Event::Upgrade(node, release) => {
-                world.machines[node].release = release;
+            Event::Upgrade(node, lacks_witnesses) => {
+                world.machines[node].lacks_witnesses = lacks_witnesses;
                 world.machines[node].terminate_agent(true, &mut world.network);
             }
             Event::Controller(fault, millis) => {
@@ -603,9 +550,7 @@ impl History {
                 }
             }
             Event::EndRollbackWindow => {
-                _ = world.operate(Action::RaiseRules(RaiseRules {
-                    to: self.workload.last_version(),
-                }));
+                _ = world.operate(Action::RaiseRules(RaiseRules { to: NEWEST }));
             }
             Event::TroubledMove(ip, node, millis) => self.trouble_move(ip, node, millis),
             Event::Rebalance => _ = world.rebalance_ips(),
@@ -708,19 +653,16 @@ impl History {
             has_stalled,
             has_changed_lease,
         } = &self.damage;
-        let has_first_release = self.oldest_release == Release::First;
         let has_leader = !(*has_lost_leader || (*has_changed_lease && *has_stalled));
         let has_witnesses = !self.world.machines[0].is_cilium_mode
             && failed_nodes.is_empty()
             && restarted_nodes.is_empty()
-            && !has_first_release
+            && !self.may_lack_witnesses
             && !has_changed_lease;
         // A new agent needs the coordinator for its first lease.
-        let may_restart = !(*has_stalled || has_first_release);
-        // An agent of an earlier release cannot say that its fence has closed.
+        let may_restart = !*has_stalled;
         let bears_stall = |node: &usize| {
-            self.world.machines[*node].running_release() >= Some(Release::Fourth)
-                && !restarted_nodes.contains(node)
+            self.world.machines[*node].has_agent() && !restarted_nodes.contains(node)
         };
         let is_healthy = |node: &usize| {
             (has_leader || has_witnesses)
@@ -775,7 +717,7 @@ impl History {
                 && self.draw(3) > 0
                 && !std::mem::replace(&mut self.world.machines[node].is_deselected, true)
             {
-                self.record_damage(Event::Upgrade(node, Release::Current));
+                self.record_damage(Event::Upgrade(node, false));
                 self.record_disturbance(Disturbance::OneFailover);
                 self.world.machines[node].terminate_agent(true, &mut self.world.network);
                 deselected.push(node);
@@ -792,13 +734,12 @@ impl History {
 
         let world = &mut self.world;
         world.log_event(&"recovery");
-        // Only an agent that has not rebooted or run 0.1.0 can tell a restored leader that its
+        // Only an agent that has not rebooted can tell a restored leader that its
         // witnesses have left. Otherwise the status asks for their labels.
         let has_forgotten = |node: usize| {
             world.machines[node].is_deselected || self.damage.failed_nodes.contains(&node)
         };
-        let needs_labels =
-            self.oldest_release == Release::First || (0..world.machines.len()).all(has_forgotten);
+        let needs_labels = (0..world.machines.len()).all(has_forgotten);
         world.controller.faults.clear();
         for node in 0..world.machines.len() {
             world.machines[node].faults.clear();
@@ -830,7 +771,6 @@ impl History {
     fn lose_a_host(&mut self) {
         self.begin_round();
         let host = self.world.find_host(0).expect("the cluster has recovered");
-        let reports_routes = self.world.machines[host].last_release > Release::First;
         self.record_damage(Event::PowerCut(host, FOREVER));
         self.world.log_event(&("loss", host));
         self.world.cut_power(host, FOREVER);
@@ -840,9 +780,7 @@ impl History {
             u64::try_from(self.world.controller.options.lease.as_millis()).expect("it is seconds");
         self.world
             .expect_within(2 * lease + 3_000, "a failover", World::hosts_all_ips);
-        if reports_routes {
-            self.world.expect_stranded_pods(0);
-        }
+        self.world.expect_stranded_pods(0);
 
         for ordinal in 0..FloatingSet::REPLICAS {
             let pod = self.world.api.floating.pods.get(&ordinal);

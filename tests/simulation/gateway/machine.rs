@@ -42,21 +42,6 @@ pub enum NodeFault {
     GatewayLost,
 }
 
-/// An older agent is this build's engine, with only the fields that its release knew.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Release {
-    First,
-    Second,
-    Third,
-    Fourth,
-    /// It knows no extensions of reports and orders.
-    Fifth,
-    /// The last release. Its boot IDs do not identify the machine.
-    Sixth,
-    #[default]
-    Current,
-}
-
 /// The leases that an agent requests for floating IPs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FloatingLease {
@@ -94,10 +79,8 @@ pub struct Machine {
     /// Whether one of its routers lacks graceful restart.
     pub has_no_restart_helper: bool,
     process: Option<Process>,
-    /// The release of the agent that started last. Its rules stay in the kernel when it stops.
-    pub last_release: Release,
-    /// The release of the next agent.
-    pub release: Release,
+    /// Whether its next agent runs with `--lease-without-quorum=drop`.
+    pub lacks_witnesses: bool,
     pub floating_lease: FloatingLease,
     pub is_cilium_mode: bool,
     /// Whether the `DaemonSet` no longer selects this Node.
@@ -105,7 +88,7 @@ pub struct Machine {
     /// Set after SIGTERM.
     stop: Option<StopCause>,
     pub faults: BTreeMap<NodeFault, Instant>,
-    /// Falsifies its heartbeats.
+    /// Falsifies its heartbeats, and omits its release.
     pub tamper: Option<fn(&mut v1::NodeReport)>,
     /// How much too long its kernel's timers run.
     pub timer_lag: Duration,
@@ -135,10 +118,6 @@ impl Machine {
 
     pub fn has_agent(&self) -> bool {
         self.process.is_some()
-    }
-
-    pub fn running_release(&self) -> Option<Release> {
-        self.has_agent().then_some(self.last_release)
     }
 
     pub fn is_pod_running(&self) -> bool {
@@ -281,16 +260,10 @@ impl Machine {
     }
 
     fn start_agent(&mut self, network: &mut Network) {
-        let asks_witnesses = self.release != Release::First;
-        if !asks_witnesses {
-            self.boot.witnesses = std::sync::Arc::default();
-        }
-        let has_long_lease =
-            self.release >= Release::Sixth && self.floating_lease != FloatingLease::Short;
         let options = GatewayOptions {
-            has_long_lease,
-            has_long_restart_lease: has_long_lease && self.floating_lease == FloatingLease::Long,
-            asks_witnesses,
+            has_long_lease: self.floating_lease != FloatingLease::Short,
+            has_long_restart_lease: self.floating_lease == FloatingLease::Long,
+            asks_witnesses: !self.lacks_witnesses,
             is_cilium_mode: self.is_cilium_mode,
             restart_lease: RESTART_LEASE,
             ..GatewayOptions::default()
@@ -304,7 +277,6 @@ impl Machine {
             network.now,
         );
         self.process = Some(process.expect("the model does not fail"));
-        self.last_release = self.release;
         self.stop = None;
         self.inbox.clear();
         self.gateway = GatewayProbes::default();
@@ -313,17 +285,14 @@ impl Machine {
     }
 
     fn write_boot_id(&mut self) {
-        let is_current = self.release == Release::Current;
         let boot = self.boot_id.get_or_insert_with(|| {
             self.boot_ids += 1;
-            match self.first_boot.as_ref().filter(|_| is_current) {
+            match &self.first_boot {
                 Some(first) => format!("{first}.{}", self.boot_ids).into(),
                 None => self.boot_ids.to_string().into(),
             }
         });
-        if is_current {
-            self.first_boot = Some(parse_first_boot(boot).into());
-        }
+        self.first_boot = Some(parse_first_boot(boot).into());
     }
 
     fn connect(&mut self, term: u64, network: &mut Network) {
@@ -345,6 +314,7 @@ impl Machine {
                 term,
                 Hello {
                     agent,
+                    has_version: self.tamper.is_none(),
                     pod_uid: Some(self.name.to_string()),
                     node_uid: None,
                     is_fresh: !std::mem::take(&mut self.has_waited_for_leader),
@@ -394,36 +364,24 @@ impl Machine {
                 .iter_mut()
                 .filter(|(_, it)| it.machine == self.number && it.is_open_at_agent);
             let mut own = own.filter(|(_, it)| Some(it.term) != unreachable);
-            let (id, (response, mut extension)) =
+            let (id, response) =
                 own.find_map(|(id, it)| Some((*id, pop_due(&mut it.responses, network.now)?)))?;
             match (id, response) {
                 (id, StreamOutput::Welcome(mut welcome)) => {
-                    welcome.hand_over_max = self
-                        .hand_over_max
-                        .filter(|_| self.running_release() >= Some(Release::Fourth))
-                        .unwrap_or(welcome.hand_over_max);
+                    welcome.hand_over_max = self.hand_over_max.unwrap_or(welcome.hand_over_max);
                     self.stream
                         .replace(id)
                         .into_iter()
                         .for_each(|it| network.send_request(it, Request::Close));
                     return Some(Stimulus::Welcome(welcome));
                 }
-                (_, StreamOutput::Order(order)) => {
-                    if let Some(assignments) = order
-                        .assignments
-                        .as_ref()
-                        .filter(|_| self.last_release == Release::Current)
-                    {
+                (_, StreamOutput::Order(order, extension)) => {
+                    if let Some(assignments) = &order.assignments {
                         let items = assignments.items.iter();
                         self.saved_epochs =
                             items.map(|it| (it.address.clone(), it.epoch)).collect();
                     }
-                    extension.may_stop_without_restart_lease &=
-                        self.last_release == Release::Current;
-                    if self.last_release >= Release::Sixth {
-                        self.process.as_mut()?.extend_next_order(extension);
-                    }
-                    return Some(Stimulus::Order(order));
+                    return Some(Stimulus::Order(order, *extension));
                 }
                 (id, end @ (StreamOutput::Refuse(_) | StreamOutput::Close)) => {
                     let pause = if matches!(end, StreamOutput::Close) {
@@ -443,32 +401,16 @@ impl Machine {
         None
     }
 
-    fn stimulate(&mut self, mut stimulus: Stimulus, network: &mut Network) {
-        let release = self.last_release;
+    fn stimulate(&mut self, stimulus: Stimulus, network: &mut Network) {
         let Some(process) = &mut self.process else {
             return;
         };
-        if let Stimulus::Order(order) = &mut stimulus
-            && release <= Release::Third
-        {
-            order
-                .hand_overs
-                .iter_mut()
-                .for_each(|it| it.shared_block = None);
-            order
-                .assignments
-                .iter_mut()
-                .for_each(|it| it.awaited_hand_overs.clear());
-        }
 
         let effects = process.handle_stimulus(stimulus, &mut self.boot, network.now);
-        let mut extensions = process.take_report_extensions().into_iter();
         for effect in effects {
             match effect {
-                Effect::Heartbeat(mut report) => {
-                    let extension = extensions.next().filter(|_| release >= Release::Sixth);
-                    let mut extension = extension.unwrap_or_default();
-                    if release == Release::Current && report.obeyed == 0 {
+                Effect::Heartbeat(mut report, mut extension) => {
+                    if report.obeyed == 0 {
                         extension.earlier_epochs = self.earlier_epochs.iter().cloned().collect();
                     }
                     if let Some(millis) = report
@@ -481,7 +423,6 @@ impl Machine {
                     if let Some(health) = &mut report.health {
                         self.report_faults(health, &mut extension, network.now);
                     }
-                    remove_newer_fields(&mut report, release);
                     self.tamper.iter().for_each(|tamper| tamper(&mut report));
                     network.send_request(
                         self.stream.expect("the engine has a stream"),
@@ -491,8 +432,7 @@ impl Machine {
                 Effect::CloseStream => {
                     network.send_request(self.stream.take().expect("it has one"), Request::Close);
                 }
-                Effect::Peer(..)
-                    if release == Release::First || self.has_fault(NodeFault::CutToPeers) => {}
+                Effect::Peer(..) if self.has_fault(NodeFault::CutToPeers) => {}
                 Effect::Peer(to, message) => {
                     let arrival = if self.has_fault(NodeFault::SlowToPeers) {
                         network.draw_time(6_000)
@@ -529,42 +469,7 @@ impl Machine {
             health.unserved_pools.insert("lan".into(), why.into());
         }
 
-        let mappings = match self.last_release {
-            Release::Current => extension.mappings.as_mut(),
-            _ => None,
-        };
-        self.gateway.fill_report(health, mappings, now);
-    }
-}
-
-fn remove_newer_fields(report: &mut v1::NodeReport, release: Release) {
-    if release <= Release::Fourth {
-        report.floating_digest = None;
-    }
-    if release <= Release::Third {
-        report.carried.iter_mut().for_each(|it| {
-            it.is_released = false;
-            it.kept_shared_block = 0;
-        });
-        report.hand_overs.iter_mut().for_each(|it| {
-            it.epoch = 0;
-            it.shared_block = None;
-        });
-    }
-    if release <= Release::Second {
-        report.route_digests = None;
-        report
-            .carried
-            .iter_mut()
-            .for_each(|it| it.is_leased = false);
-    }
-    if release == Release::First {
-        (
-            report.witness,
-            report.health,
-            report.applied,
-            report.routes,
-            report.topology_digests,
-        ) = Default::default();
+        self.gateway
+            .fill_report(health, extension.mappings.as_mut(), now);
     }
 }

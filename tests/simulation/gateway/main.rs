@@ -18,7 +18,6 @@
 //! | `long_lease` | scripted cases for the long lease of floating IPs |
 //! | `reboots` | scripted cases for the proof of a reboot |
 //! | `stops` | scripted upgrades and shutdowns |
-//! | `old_agents` | scripted cases for the shared ports of agents of 0.3.0 |
 //!
 //! `HOLDFAST_SEED` is the first seed, and `HOLDFAST_HISTORIES` their number. `HOLDFAST_TRACE=1`
 //! prints every message.
@@ -37,7 +36,6 @@ mod long_lease;
 mod machine;
 mod moves;
 mod network;
-mod old_agents;
 mod ports;
 mod reboots;
 mod scenarios;
@@ -53,7 +51,7 @@ use parking_lot::Mutex;
 use ports::Failovers;
 
 /// The share of failovers that must be within the promise on shared ports. The others follow
-/// another fault, a leader change or an old agent.
+/// another fault or a leader change.
 const CHECKED_PERCENT_MIN: usize = 20;
 /// With fewer histories, the share says little.
 const HISTORIES_MIN: u64 = 40;
@@ -69,10 +67,9 @@ fn random_histories_keep_ips_exclusive_leases_alive_and_failover_working() {
 
 #[test]
 fn random_histories_keep_floating_ips_with_their_pods() {
-    // A cluster in its rollback window has only the short lease.
     run_histories("floating IPs", |seed| {
         if seed.is_multiple_of(7) {
-            Workload::WithFloatingIps
+            Workload::WithShortLeases
         } else {
             Workload::WithLongLeases
         }

@@ -3,7 +3,7 @@
 
 use crate::api::egress_ip;
 use crate::controller::ControllerFault;
-use crate::machine::{NodeFault, Release};
+use crate::machine::NodeFault;
 use crate::network::Stream;
 use crate::ports::Server;
 use crate::scenarios::start;
@@ -13,8 +13,8 @@ pub const HOLDER: usize = 2;
 pub const NEXT: usize = 0;
 
 /// Returns the cluster, and the shared ports of its first IP.
-pub fn start_with_flows(nodes: usize, release: Release) -> (World, u32) {
-    let mut world = start(nodes, release);
+pub fn start_with_flows(nodes: usize) -> (World, u32) {
+    let mut world = start(nodes);
     world.restart_flows();
     world.run_for(1);
 
@@ -57,7 +57,7 @@ impl World {
 
 #[test]
 fn a_move_keeps_the_connections_and_the_shared_ports() {
-    let (mut world, block) = start_with_flows(3, Release::Current);
+    let (mut world, block) = start_with_flows(3);
     world.pin_ip(0, NEXT);
 
     assert_eq!(world.finish_move(NEXT, 1_000), (false, block));
@@ -69,7 +69,7 @@ fn a_hand_over_outlasts_a_broken_stream_at_either_end() {
         (NEXT, NodeFault::CutFromLeader),
         (HOLDER, NodeFault::CutToLeader),
     ] {
-        let (mut world, block) = start_with_flows(3, Release::Current);
+        let (mut world, block) = start_with_flows(3);
         world.begin_slow_move(900);
 
         world.add_fault(node, fault, 1_500);
@@ -88,7 +88,7 @@ fn a_hand_over_outlasts_a_broken_stream_at_either_end() {
 #[test]
 fn a_hand_over_outlasts_its_leader() {
     for delay in (0..1_200).step_by(60) {
-        let (mut world, block) = start_with_flows(3, Release::Current);
+        let (mut world, block) = start_with_flows(3);
         world.begin_slow_move(900);
 
         world.run_for(delay);
@@ -109,7 +109,7 @@ fn after_a_partial_hand_over_the_next_node_uses_the_other_shared_ports() {
         |it| it.add_fault(NEXT, NodeFault::ConntrackFull, 10_000),
     ];
     for cause in causes {
-        let (mut world, block) = start_with_flows(3, Release::Current);
+        let (mut world, block) = start_with_flows(3);
         cause(&mut world);
         world.change_leader();
         world.run_for(5_000);
@@ -126,21 +126,28 @@ fn after_a_partial_hand_over_the_next_node_uses_the_other_shared_ports() {
     }
 }
 
+/// The host's lease expires while no leader can move its IPs, and it then hosts them again.
 #[test]
-fn a_holder_of_the_third_release_hands_its_connections_over() {
-    let (mut world, block) = start_with_flows(3, Release::Current);
-    world.machines[HOLDER].release = Release::Third;
-    world.machines[HOLDER].terminate_agent(true, &mut world.network);
-    world.run_for(8_000);
+fn a_host_whose_lease_had_expired_reports_its_ports() {
+    let (mut world, _) = start_with_flows(3);
+    world.impair_controller(ControllerFault::NoQuorum, 6_000);
+    world.add_fault(HOLDER, NodeFault::CutFromPeers, 6_000);
+    world.expect_within(5_000, "the lease's end", |world| {
+        world.machines[HOLDER].passing_ips().is_empty()
+    });
+    world.run_for(15_000);
+    assert_eq!(world.find_host(0), Some(HOLDER));
 
-    world.pin_ip(0, NEXT);
-    assert_eq!(world.finish_move(NEXT, 1_000), (false, block));
+    world.cut_power(HOLDER, 60_000);
+    world.expect_within(6_000, "a failover", World::hosts_all_ips);
+    world.run_for(500);
+    assert!(world.read_server().lost > 0);
 }
 
 #[test]
 fn a_slow_release_costs_no_lease_and_within_its_limit_no_connection() {
     for (stall, is_lost) in [(4_000, false), (9_000, false), (60_000, true)] {
-        let (mut world, block) = start_with_flows(3, Release::Current);
+        let (mut world, block) = start_with_flows(3);
         world.checker.healthy = (0..3).collect();
 
         world.begin_slow_move(stall);
@@ -160,7 +167,7 @@ fn a_slow_release_costs_no_lease_and_within_its_limit_no_connection() {
 
 #[test]
 fn the_late_report_of_a_release_still_counts() {
-    let (mut world, _) = start_with_flows(3, Release::Current);
+    let (mut world, _) = start_with_flows(3);
     world.machines[HOLDER].tamper = Some(|report| {
         report
             .carried
@@ -179,7 +186,7 @@ fn the_late_report_of_a_release_still_counts() {
 #[test]
 fn an_ip_stays_on_its_holder_until_the_next_node_answers() {
     for (nodes, next) in [(3, 0), (40, 38)] {
-        let (mut world, block) = start_with_flows(nodes, Release::Current);
+        let (mut world, block) = start_with_flows(nodes);
         world.add_fault(next, NodeFault::Paused, 2_000);
         world.pin_ip(0, next);
 
@@ -193,7 +200,7 @@ fn an_ip_stays_on_its_holder_until_the_next_node_answers() {
 
 #[test]
 fn a_move_that_comes_back_interrupts_nothing() {
-    let (mut world, block) = start_with_flows(3, Release::Current);
+    let (mut world, block) = start_with_flows(3);
     world.cut_power(NEXT, 60_000);
     world.pin_ip(0, NEXT);
     world.run_for(1_000);
@@ -208,7 +215,7 @@ fn a_move_that_comes_back_interrupts_nothing() {
 
 #[test]
 fn the_ports_of_a_host_count_even_if_the_ip_has_moved_on_before_its_report() {
-    let (mut world, block) = start_with_flows(3, Release::Current);
+    let (mut world, block) = start_with_flows(3);
     world
         .machines
         .iter_mut()
@@ -230,7 +237,7 @@ fn the_ports_of_a_host_count_even_if_the_ip_has_moved_on_before_its_report() {
 fn a_new_leader_learns_the_ports_of_a_restarting_host_from_late_agents() {
     // A leader's guess is right for one of the two halves.
     for has_switched in [false, true] {
-        let (mut world, _) = start_with_flows(3, Release::Current);
+        let (mut world, _) = start_with_flows(3);
         if has_switched {
             world.cut_power(HOLDER, 8_000);
             world.run_for(25_000);
@@ -253,7 +260,7 @@ fn a_new_leader_learns_the_ports_of_a_restarting_host_from_late_agents() {
 
 #[test]
 fn a_stalled_former_host_does_not_mislead_a_new_leader_about_the_ports() {
-    let (mut world, block) = start_with_flows(3, Release::Current);
+    let (mut world, block) = start_with_flows(3);
     world.begin_slow_move(60_000);
     world.expect_within(11_500, "the move", |it| it.is_passing(NEXT));
     world.run_for(1_000);
@@ -273,7 +280,7 @@ fn a_stalled_former_host_does_not_mislead_a_new_leader_about_the_ports() {
 fn the_report_of_a_host_outranks_stale_routes_at_a_new_leader() {
     const STALE: usize = 1;
     const DEAD: usize = 3;
-    let (mut world, block) = start_with_flows(4, Release::Current);
+    let (mut world, block) = start_with_flows(4);
     world.add_fault(STALE, NodeFault::StalledDataPlane, 12_000);
     world.cut_power(DEAD, 60_000);
     world.pin_ip(0, NEXT);
@@ -298,7 +305,7 @@ fn the_report_of_a_host_outranks_stale_routes_at_a_new_leader() {
 
 #[test]
 fn a_stalled_former_host_that_gets_the_ip_back_does_not_mislead_a_new_leader() {
-    let (mut world, block) = start_with_flows(3, Release::Current);
+    let (mut world, block) = start_with_flows(3);
     world.begin_slow_move(60_000);
     world.expect_within(11_500, "the move", |it| it.is_passing(NEXT));
     world.run_for(1_000);
@@ -319,7 +326,7 @@ fn a_stalled_former_host_that_gets_the_ip_back_does_not_mislead_a_new_leader() {
 
 /// Fails over to `NEXT`, and loses that Node 300 ms later. Only its own flows count.
 fn fail_over_twice(is_reported: bool) {
-    let (mut world, _) = start_with_flows(3, Release::Current);
+    let (mut world, _) = start_with_flows(3);
     if !is_reported {
         world.machines[NEXT].tamper = Some(|report| {
             report
@@ -355,7 +362,7 @@ fn the_flows_of_a_host_that_fails_before_its_report_do_not() {
 /// The next leader has the Node's report from before the release, and repeats the assignment.
 #[test]
 fn a_node_that_gets_a_released_ip_straight_back_uses_the_other_ports() {
-    let (mut world, block) = start_with_flows(3, Release::Current);
+    let (mut world, block) = start_with_flows(3);
     world.impair_controller(ControllerFault::DisksFull, 5_000);
     for node in 0..3 {
         world.add_fault(node, NodeFault::StalledDataPlane, 4_000);
@@ -372,7 +379,7 @@ fn a_node_that_gets_a_released_ip_straight_back_uses_the_other_ports() {
 /// The Node still has the rules of the IP's previous Egress, which a new assignment would revive.
 #[test]
 fn an_ip_returns_to_a_lost_node_only_after_that_has_released_it() {
-    let mut world = start(3, Release::Current);
+    let mut world = start(3);
     world.add_fault(2, NodeFault::StalledDataPlane, 20_000);
     world.add_fault(2, NodeFault::CutToLeader, 8_000);
     world.add_fault(2, NodeFault::CutFromPeers, 8_000);
@@ -396,7 +403,7 @@ fn an_ip_returns_to_a_lost_node_only_after_that_has_released_it() {
 #[test]
 fn an_ip_that_waits_for_the_end_of_a_restore_keeps_its_new_epoch() {
     let read_epoch = |world: &World| world.controller.epochs.read_latest(egress_ip(0));
-    let mut world = start(3, Release::Current);
+    let mut world = start(3);
     let old_epoch = read_epoch(&world);
 
     let backup = world.controller.back_up();

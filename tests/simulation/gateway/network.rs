@@ -24,7 +24,7 @@ pub struct Stream {
     pub term: u64,
     pub is_open_at_agent: bool,
     pub requests: VecDeque<(Instant, Request)>,
-    pub responses: VecDeque<(Instant, (StreamOutput, v1::OrderExtension))>,
+    pub responses: VecDeque<(Instant, StreamOutput)>,
 }
 
 impl Stream {
@@ -38,7 +38,7 @@ impl Stream {
             .min();
         if let Some(at) = first {
             self.requests.clear();
-            self.responses = [(at, (StreamOutput::Close, v1::OrderExtension::default()))].into();
+            self.responses = [(at, StreamOutput::Close)].into();
         }
     }
 }
@@ -130,23 +130,14 @@ impl Network {
     }
 
     pub fn send_response(&mut self, id: u64, response: StreamOutput) {
-        self.send_extended(id, response, v1::OrderExtension::default());
-    }
-
-    pub fn send_extended(
-        &mut self,
-        id: u64,
-        response: StreamOutput,
-        extension: v1::OrderExtension,
-    ) {
-        if let StreamOutput::Order(order) = &response {
+        if let StreamOutput::Order(order, extension) = &response {
             self.routes_sent += order.routes.len();
-            self.record_message(id, &**order, &extension);
+            self.record_message(id, &**order, &**extension);
         }
         let arrival = self.draw_arrival();
         self.streams
             .entry(id)
-            .and_modify(|it| it.responses.push_back((arrival, (response, extension))));
+            .and_modify(|it| it.responses.push_back((arrival, response)));
     }
 
     fn record_message(

@@ -24,7 +24,7 @@ pub enum Disturbance {
     Harmless = 0,
     /// It can make an IP lose them once.
     OneFailover = 1,
-    /// It can do so twice, or it changes the leader, starts an old agent, or replaces an Egress.
+    /// It can do so twice, or it changes the leader, or replaces an Egress.
     BeyondPromise = 2,
 }
 

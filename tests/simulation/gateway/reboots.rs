@@ -9,7 +9,7 @@ use crate::controller::ControllerFault;
 use crate::floating::{HOST, LONG_WAIT, LONGEST_WAIT, NEXT, start_with_pod};
 use crate::floating_set::floating_ip;
 use crate::long_lease::{crash, expect_hosted_for, expect_move, is_hosted, stop};
-use crate::machine::{NodeFault, Release, StopCause};
+use crate::machine::{NodeFault, StopCause};
 use crate::scenarios::{FAILOVER, FOREVER};
 use crate::world::World;
 
@@ -121,22 +121,6 @@ fn a_clone_does_not_replace_a_boot_that_reports() {
 
     world.checker.healthy.insert(HOST);
     expect_hosted_for(&mut world, 60_000);
-}
-
-#[test]
-fn an_agent_of_the_last_release_waits_and_the_first_reboot_after_its_upgrade_does_not() {
-    let mut world = start_with_pod();
-    world.machines[HOST].release = Release::Sixth;
-    reboot(&mut world);
-    world.run_for(38_000);
-    assert!(!is_hosted(&world));
-    world.expect_within(12_000, "the IP", is_hosted);
-
-    world.machines[HOST].release = Release::Current;
-    world.machines[HOST].terminate_agent(true, &mut world.network);
-    expect_hosted_for(&mut world, 10_000);
-    reboot(&mut world);
-    world.expect_within(AT_ONCE, "the IP", is_hosted);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use holdfast_egress::engine::NO_WITNESS_LABEL;
 
 use crate::api::{IPS, egress_ip};
 use crate::controller::ControllerFault;
-use crate::machine::{NodeFault, Release};
+use crate::machine::NodeFault;
 use crate::world::World;
 
 pub const FOREVER: u64 = 1_000_000;
@@ -17,13 +17,22 @@ pub const FOREVER: u64 = 1_000_000;
 pub const FAILOVER: u64 = 4_500;
 
 /// A cluster at rest, whose last Node hosts all IPs. With more than four Nodes, some are idle.
-pub fn start(nodes: usize, release: Release) -> World {
+pub fn start(nodes: usize) -> World {
+    come_to_rest(World::new(1, nodes))
+}
+
+/// The same with `--lease-without-quorum=drop`, so that only the leader renews leases.
+fn start_without_witnesses(nodes: usize) -> World {
     let mut world = World::new(1, nodes);
+    for machine in &mut world.machines {
+        machine.lacks_witnesses = true;
+    }
+    come_to_rest(world)
+}
+
+fn come_to_rest(mut world: World) -> World {
+    let nodes = world.machines.len();
     world.controller.small_cluster = 4;
-    world
-        .machines
-        .iter_mut()
-        .for_each(|it| it.release = release);
     world.run_for(3_000);
     assert!((0..IPS).all(|ip| world.pin_ip(ip, nodes - 1)));
     world.run_for(10_000);
@@ -89,7 +98,7 @@ impl World {
 
 #[test]
 fn a_failed_node_is_lost_a_roll_call_after_its_lease() {
-    let mut world = start(4, Release::Current);
+    let mut world = start(4);
     assert_eq!(world.count_witnesses(), [4]);
     world.power_off(3..4);
     world.expect_within(FAILOVER, "a failover", World::hosts_all_ips);
@@ -98,7 +107,7 @@ fn a_failed_node_is_lost_a_roll_call_after_its_lease() {
 
 #[test]
 fn a_busy_coordinator_costs_no_lease_even_without_witnesses() {
-    let mut world = start(3, Release::First);
+    let mut world = start_without_witnesses(3);
     world.checker.healthy = (0..3).collect();
     world.impair_controller(ControllerFault::Stalled, 30_000);
     world.run_for(40_000);
@@ -107,14 +116,21 @@ fn a_busy_coordinator_costs_no_lease_even_without_witnesses() {
 
 #[test]
 fn a_new_leader_sends_only_the_routes_that_have_changed() {
-    for (release, unchanged) in [(Release::Current, 0..1), (Release::Second, 45..200)] {
-        let mut world = start(8, release);
+    for (has_digests, unchanged) in [(true, 0..1), (false, 45..200)] {
+        let mut world = start(8);
+        // An agent with very many routes sends no digests.
+        if !has_digests {
+            for machine in &mut world.machines {
+                machine.tamper = Some(|report| report.route_digests = None);
+            }
+        }
+
         world.network.routes_sent = 0;
         world.change_leader();
         world.run_for(5_000);
         assert!(
             unchanged.contains(&world.network.routes_sent),
-            "{release:?}: {}",
+            "{has_digests}: {}",
             world.network.routes_sent
         );
         world.change_leader();
@@ -134,7 +150,7 @@ fn a_new_leader_sends_only_the_routes_that_have_changed() {
 
 #[test]
 fn a_holder_that_reconnects_to_a_busy_leader_keeps_its_lease() {
-    let mut world = start(8, Release::Current);
+    let mut world = start(8);
     world.checker.healthy = (0..8).collect();
     world.impair_controller(ControllerFault::Stalled, 30_000);
     world.add_fault(7, NodeFault::CutFromLeader, 2_500);
@@ -144,7 +160,7 @@ fn a_holder_that_reconnects_to_a_busy_leader_keeps_its_lease() {
 
 #[test]
 fn a_longer_lease_takes_effect_once_the_ledger_has_room_for_it() {
-    let mut world = start(3, Release::Current);
+    let mut world = start(3);
     world.checker.healthy = (0..3).collect();
     world.impair_controller(ControllerFault::DisksFull, 10_000);
     world.controller.options.lease = Duration::from_secs(6);
@@ -156,7 +172,7 @@ fn a_longer_lease_takes_effect_once_the_ledger_has_room_for_it() {
 #[test]
 fn a_holder_that_reaches_only_the_witnesses_loses_its_ips_while_they_have_a_leader() {
     for (outage, grace) in [(0, 0), (10_000, 6_000)] {
-        let mut world = start(4, Release::Current);
+        let mut world = start(4);
         world.impair_controller(ControllerFault::NoQuorum, outage);
         world.add_fault(3, NodeFault::CutToLeader, FOREVER);
         world.run_for(outage);
@@ -170,7 +186,7 @@ fn a_holder_that_reaches_only_the_witnesses_loses_its_ips_while_they_have_a_lead
 #[test]
 fn without_most_witnesses_an_ip_stays_until_an_operator_says_that_they_are_off() {
     for is_deleted in [false, true] {
-        let mut world = start(4, Release::Current);
+        let mut world = start(4);
         world.power_off(1..4);
         world.run_for(30_000);
         world.expect_blocker("if n1, n2, n3 will not");
@@ -184,7 +200,7 @@ fn without_most_witnesses_an_ip_stays_until_an_operator_says_that_they_are_off()
 
 #[test]
 fn silent_witnesses_are_reported_and_a_label_replaces_them() {
-    let mut world = start(4, Release::Current);
+    let mut world = start(4);
     assert_eq!(world.controller.failover_blocker, None);
     world.power_off(0..3);
     world.run_for(5_000);
@@ -200,7 +216,7 @@ fn silent_witnesses_are_reported_and_a_label_replaces_them() {
 #[test]
 fn a_holder_with_slow_timers_stops_before_the_next_begins() {
     for offset in (0..500).step_by(50) {
-        let mut world = start(3, Release::First);
+        let mut world = start_without_witnesses(3);
         world.machines[2].timer_lag = Duration::from_millis(480);
         world.run_for(offset);
 
@@ -214,7 +230,7 @@ fn a_holder_with_slow_timers_stops_before_the_next_begins() {
 #[test]
 fn a_deposed_leader_renews_no_lease_that_its_successor_does_not_wait_for() {
     for offset in (0..1_000).step_by(100) {
-        let mut world = start(3, Release::First);
+        let mut world = start_without_witnesses(3);
         world.machines[2].timer_lag = Duration::from_millis(480);
         world.run_for(offset);
 
@@ -257,7 +273,7 @@ fn the_witnesses_of_a_partition_give_an_ip_to_one_side() {
 
 #[test]
 fn a_reinstalled_leader_waits_for_the_witnesses_that_its_ledger_lacks() {
-    let mut world = start(4, Release::Current);
+    let mut world = start(4);
     (1..4).for_each(|node| {
         world.add_fault(
             node,
@@ -275,7 +291,7 @@ fn a_reinstalled_leader_waits_for_the_witnesses_that_its_ledger_lacks() {
 /// agent is yet to come.
 #[test]
 fn a_reinstall_does_not_wait_for_an_agent_that_has_left() {
-    let mut world = start(5, Release::Current);
+    let mut world = start(5);
     world.power_off(4..5);
     world.reinstall();
     world.expect_within(20_000, "a failover", World::hosts_all_ips);
@@ -285,7 +301,7 @@ fn a_reinstall_does_not_wait_for_an_agent_that_has_left() {
 fn the_status_shows_the_pods_that_a_failover_leaves_behind() {
     // A new leader may hear of the routes before it has listed the Pods, and then sends none.
     for listing in [None, Some(0), Some(3_000)] {
-        let mut world = start(4, Release::Current);
+        let mut world = start(4);
         if let Some(millis) = listing {
             world.add_fault(0, NodeFault::CutToLeader, 1_500);
             world.change_leader();
@@ -303,7 +319,7 @@ fn the_status_shows_the_pods_that_a_failover_leaves_behind() {
 #[test]
 fn ips_leave_a_node_without_a_gateway_unless_all_lack_one() {
     for (nodes, stays) in [(3..4, false), (0..4, true)] {
-        let mut world = start(4, Release::Current);
+        let mut world = start(4);
         nodes.for_each(|node| world.add_fault(node, NodeFault::GatewayLost, FOREVER));
 
         // The agent takes 6 s to miss the gateway, and the leader waits 8 s more.
@@ -317,7 +333,7 @@ fn ips_leave_a_node_without_a_gateway_unless_all_lack_one() {
 
 #[test]
 fn a_restored_leader_that_no_agent_reaches_stays_in_doubt() {
-    let mut world = start(4, Release::Current);
+    let mut world = start(4);
     let backup = world.controller.back_up();
     (0..4).for_each(|node| world.api.edit_node(node).uid += 1);
     world.run_for(15_000);
@@ -339,7 +355,7 @@ fn a_restored_leader_that_no_agent_reaches_stays_in_doubt() {
 
 #[test]
 fn a_restore_interrupts_no_ip_for_longer_than_a_move() {
-    let mut world = start(4, Release::Current);
+    let mut world = start(4);
     let backup = world.controller.back_up();
     world.pin_ip(0, 0);
     for node in 1..4 {
@@ -390,7 +406,7 @@ fn without_witnesses_the_agents_that_left_after_a_backup_keep_no_ip() {
 
 #[test]
 fn sessions_that_end_at_once_vanish_and_those_that_end_in_turn_do_not() {
-    let mut world = start(4, Release::First);
+    let mut world = start_without_witnesses(4);
     world.power_off(2..4);
     world.run_for(30_000);
     assert_eq!(world.count_sessions("vanished"), 2);
@@ -413,7 +429,7 @@ fn sessions_that_end_at_once_vanish_and_those_that_end_in_turn_do_not() {
 
 #[test]
 fn silence_does_not_count_while_the_leader_does_not_run() {
-    let mut world = start(3, Release::First);
+    let mut world = start_without_witnesses(3);
     world.power_off(2..3);
     world.impair_controller(ControllerFault::Paused, 30_000);
     world.run_for(32_000);
@@ -422,8 +438,31 @@ fn silence_does_not_count_while_the_leader_does_not_run() {
 }
 
 #[test]
+fn an_agent_that_would_misroute_hosts_no_ip_and_is_reported() {
+    let mut world = start(3);
+
+    world.machines[2].tamper = Some(|report| report.supports_vlans = false);
+    world.machines[2].terminate_agent(true, &mut world.network);
+    world.run_for(8_000);
+    assert!(world.machines[2].passing_ips().is_empty());
+    assert!(
+        world.machines[..2]
+            .iter()
+            .any(|it| it.hosts_ip(egress_ip(0)))
+    );
+    let status = format!("{:?}", world.api.status);
+    assert!(status.contains("upgrade the agent"), "{status}");
+
+    world.machines[2].tamper = None;
+    world.machines[2].terminate_agent(true, &mut world.network);
+    world.run_for(8_000);
+    assert!(world.pin_ip(0, 2));
+    world.expect_within(3_000, "the move", |it| it.find_host(0) == Some(2));
+}
+
+#[test]
 fn a_node_that_does_not_give_an_ip_up_loses_it() {
-    let mut world = start(3, Release::Current);
+    let mut world = start(3);
     world.machines[2].tamper = Some(|report| report.obeyed = 0);
     world.pin_ip(0, 0);
     world.run_for(3_000);
@@ -435,7 +474,7 @@ fn a_node_that_does_not_give_an_ip_up_loses_it() {
 
 #[test]
 fn with_full_disks_only_the_boot_in_the_ledger_gets_a_lease() {
-    let mut world = start(4, Release::First);
+    let mut world = start_without_witnesses(4);
     world.impair_controller(ControllerFault::DisksFull, FOREVER);
     world.add_fault(3, NodeFault::Paused, 6_000);
     world.run_for(10_000);
@@ -449,7 +488,7 @@ fn with_full_disks_only_the_boot_in_the_ledger_gets_a_lease() {
 
 #[test]
 fn with_full_disks_a_new_leader_admits_idle_agents() {
-    let mut world = start(12, Release::Current);
+    let mut world = start(12);
     world.impair_controller(ControllerFault::DisksFull, FOREVER);
     world.power_off(11..12);
     world.add_fault(9, NodeFault::CutToLeader, 8_000);
@@ -462,7 +501,7 @@ fn with_full_disks_a_new_leader_admits_idle_agents() {
 
 #[test]
 fn idle_agents_send_few_heartbeats_and_wake_for_an_ip() {
-    let mut world = start(40, Release::Current);
+    let mut world = start(40);
     // The host and five witnesses are watched.
     assert!(world.count_heartbeats(30_000) <= 6 * 60 + 34 * 4);
     assert_eq!(world.count_sessions("active"), 40);
@@ -478,7 +517,7 @@ fn idle_agents_send_few_heartbeats_and_wake_for_an_ip() {
 
 #[test]
 fn a_dead_idle_node_is_lost_one_lease_after_it_gets_a_placement() {
-    let mut world = start(40, Release::Current);
+    let mut world = start(40);
     world.power_off(38..39);
     world.pin_ip(0, 38);
     world.run_for(3_000);
@@ -488,7 +527,7 @@ fn a_dead_idle_node_is_lost_one_lease_after_it_gets_a_placement() {
 
 #[test]
 fn idle_agents_count_when_many_vanish_at_once() {
-    let mut world = start(40, Release::Current);
+    let mut world = start(40);
     let witness = &world.controller.ledger.witnesses().unwrap().sets[0].members[0].node;
     let witness = world.machines[..16]
         .iter()
@@ -508,7 +547,7 @@ fn idle_agents_count_when_many_vanish_at_once() {
 
 #[test]
 fn a_new_leader_waits_one_lease_for_an_idle_agent_and_keeps_its_session_for_longer() {
-    let mut world = start(40, Release::Current);
+    let mut world = start(40);
     world.power_off(38..39);
     world.change_leader();
     world.run_for(1);
@@ -522,7 +561,7 @@ fn a_new_leader_waits_one_lease_for_an_idle_agent_and_keeps_its_session_for_long
 
 #[test]
 fn a_witness_that_claims_to_vouch_is_reported_and_a_label_overrules_it() {
-    let mut world = start(3, Release::Current);
+    let mut world = start(3);
     world.machines[1].tamper = Some(|report| {
         report
             .witness
@@ -539,7 +578,7 @@ fn a_witness_that_claims_to_vouch_is_reported_and_a_label_overrules_it() {
 
 /// Restarts the agent of `n2`, in a cluster without witnesses, with a set that no leader has made.
 fn invent_witnesses(members: &[&str], generation: u64, lease_ms: u64) -> World {
-    let mut world = start(4, Release::First);
+    let mut world = start_without_witnesses(4);
     let members = members.iter().map(|node| v1::witness_set::Member {
         node: (*node).into(),
         ..Default::default()
@@ -550,7 +589,7 @@ fn invent_witnesses(members: &[&str], generation: u64, lease_ms: u64) -> World {
         lease_ms,
         members: members.collect(),
     }];
-    liar.release = Release::Current;
+    liar.lacks_witnesses = false;
     liar.kill_agent(&mut world.network);
     world
 }
@@ -598,7 +637,7 @@ fn the_replicas_nodes_are_the_last_witnesses() {
         (6, &[0, 1, 3, 4, 5]),
         (3, &[0, 1, 2]),
     ] {
-        let mut world = start(nodes, Release::Current);
+        let mut world = start(nodes);
         world.controller.replica_hosts = ["n0", "n1", "n2"].map(Into::into).into();
         world.run_for(10_000);
 

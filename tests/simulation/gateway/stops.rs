@@ -5,7 +5,7 @@ use crate::controller::ControllerFault;
 use crate::floating::{HOST, start_with_pod};
 use crate::floating_set::floating_ip;
 use crate::long_lease::{expect_hosted_for, expect_move, is_hosted};
-use crate::machine::{NodeFault, Release, StopCause};
+use crate::machine::{NodeFault, StopCause};
 use crate::moves::{HOLDER, NEXT, start_with_flows};
 use crate::scenarios::FOREVER;
 use crate::world::World;
@@ -45,7 +45,7 @@ fn an_upgrade_with_the_leader_interrupts_nothing_however_long_its_successor_list
 #[test]
 fn a_shutdown_hands_its_connections_over() {
     for offset in (0..1_000).step_by(50) {
-        let (mut world, block) = start_with_flows(3, Release::Current);
+        let (mut world, block) = start_with_flows(3);
         world.run_for(offset);
 
         // The release arrives before the ledger has the next Node.
@@ -63,7 +63,7 @@ fn a_shutdown_hands_its_connections_over() {
 /// The Node has the leader's Pod too.
 #[test]
 fn a_shutdown_with_the_leader_waits_neither_for_the_list_nor_for_a_restart_lease() {
-    let (mut world, block) = start_with_flows(3, Release::Current);
+    let (mut world, block) = start_with_flows(3);
     world.add_fault(HOLDER, NodeFault::Down, FOREVER);
     world.stop_with_leader(HOLDER, false, (ControllerFault::Listing, 6_000));
 
@@ -76,7 +76,7 @@ fn a_shutdown_with_the_leader_waits_neither_for_the_list_nor_for_a_restart_lease
 #[test]
 fn a_stopping_agent_gets_no_ip() {
     for is_pod_deleted in [false, true] {
-        let (mut world, _) = start_with_flows(3, Release::Current);
+        let (mut world, _) = start_with_flows(3);
         world.checker.kept_ip = Some((egress_ip(0), HOLDER));
         world.add_fault(NEXT, NodeFault::Down, FOREVER);
         world.impair_controller(ControllerFault::ApiDown, 2_000);
@@ -92,37 +92,28 @@ fn a_stopping_agent_gets_no_ip() {
 
 #[test]
 fn egress_ips_leave_at_once_while_the_floating_ips_last() {
-    for release in [Release::Sixth, Release::Current] {
-        for (is_api_down, seconds) in [(false, 40), (true, 300)] {
-            let mut world = start_with_pod();
-            world.machines[HOST].release = release;
-            world.machines[HOST].terminate_agent(true, &mut world.network);
-            world.run_for(8_000);
-            assert!(world.machines[HOST].hosts_ip(egress_ip(0)));
+    for (is_api_down, seconds) in [(false, 40), (true, 300)] {
+        let mut world = start_with_pod();
+        world.machines[HOST].terminate_agent(true, &mut world.network);
+        world.run_for(8_000);
+        assert!(world.machines[HOST].hosts_ip(egress_ip(0)));
 
-            if is_api_down {
-                world.impair_controller(ControllerFault::ApiDown, 5_000);
-            }
-            world.add_fault(HOST, NodeFault::Down, FOREVER);
-            world.machines[HOST].stop_agent(StopCause::FailedProbe, &mut world.network);
-            world.checker.kept_ip = Some((floating_ip(0), HOST));
-            world.expect_within(2_500, "the move", |world| {
-                world.machines[..HOST]
-                    .iter()
-                    .any(|it| it.hosts_ip(egress_ip(0)))
-            });
-
-            // An older agent does not understand the ack, and waits for 4 s.
-            let exit = if release == Release::Current {
-                1_500
-            } else {
-                4_500
-            };
-            world.expect_within(exit, "the exit", |world| !world.machines[HOST].has_agent());
-
-            expect_hosted_for(&mut world, seconds * 1_000 - 3_000);
-            world.expect_within(4_000, "the expiry", |world| !is_hosted(world));
+        if is_api_down {
+            world.impair_controller(ControllerFault::ApiDown, 5_000);
         }
+        world.add_fault(HOST, NodeFault::Down, FOREVER);
+        world.machines[HOST].stop_agent(StopCause::FailedProbe, &mut world.network);
+        world.checker.kept_ip = Some((floating_ip(0), HOST));
+        world.expect_within(2_500, "the move", |world| {
+            world.machines[..HOST]
+                .iter()
+                .any(|it| it.hosts_ip(egress_ip(0)))
+        });
+
+        world.expect_within(1_500, "the exit", |world| !world.machines[HOST].has_agent());
+
+        expect_hosted_for(&mut world, seconds * 1_000 - 3_000);
+        world.expect_within(4_000, "the expiry", |world| !is_hosted(world));
     }
 }
 

@@ -28,7 +28,7 @@ pub use self::rules::{
 pub use self::writer::{CommittedFence, DesiredFence, Writer};
 
 use self::leases::Leases;
-use self::rules::{Command, LEGACY_LEASE_SET, LONG, long_lease_rule};
+use self::rules::{Command, LONG, long_lease_rule};
 use crate::netlink::nft::{KernelTable, Value};
 use crate::netlink::socket::Netlink;
 
@@ -77,7 +77,7 @@ impl Fence {
             .map(|(address, it)| (address, epoch(it).unwrap_or(0)))
             .collect();
 
-        // An older agent leaves the set behind, and grants slots without starting their long timers.
+        // Without its rule, the set lets nothing through.
         let is_in_effect = present.has_rule("slots", &long_lease_rule());
         let long = present.set_elements(LONG).filter(|_| is_in_effect);
 
@@ -85,22 +85,15 @@ impl Fence {
             Leases::open()?,
             open,
             long.map(|(address, _)| address).collect(),
-            present.has_set(LEGACY_LEASE_SET),
         ))
     }
 
-    fn inherit(
-        leases: Leases,
-        open: Epochs,
-        long: BTreeSet<IpAddr>,
-        keeps_inherited: bool,
-    ) -> Fence {
+    fn inherit(leases: Leases, open: Epochs, long: BTreeSet<IpAddr>) -> Fence {
         let wanted = DesiredFence {
             serial: 0,
             carried: open.clone(),
             long: long.clone(),
             lengths: None,
-            keeps_inherited,
         };
         Fence {
             leases,
@@ -127,14 +120,8 @@ impl Fence {
         &self.open
     }
 
-    /// Whether the current lease is from a release that renewed by transactions and had no
-    /// witnesses.
-    pub fn is_inherited(&self) -> bool {
-        self.wanted.keeps_inherited
-    }
-
     pub fn lease_end(&self) -> Option<Instant> {
-        self.leases.end().filter(|_| !self.is_inherited())
+        self.leases.end()
     }
 
     /// The IPs that may pass under the long lease.
@@ -143,15 +130,12 @@ impl Fence {
     }
 
     pub fn long_lease_end(&self) -> Option<Instant> {
-        self.leases
-            .long_end()
-            .filter(|_| !self.is_inherited() && !self.long.is_empty())
+        self.leases.long_end().filter(|_| !self.long.is_empty())
     }
 
     /// Asks the kernel which IPs have a valid lease now.
     pub fn read_leased(&mut self) -> Leased {
         match self.leases.read_validity() {
-            _ if self.is_inherited() => Leased::NONE,
             Ok([true, _]) => Leased::All,
             Ok([_, true]) => Leased::Only(self.long.clone()),
             _ => Leased::NONE,
@@ -245,11 +229,7 @@ impl Fence {
 
     /// Activates an armed lease, and revokes all others. Returns whether the kernel has done so.
     pub fn grant_lease(&mut self, key: u32) -> io::Result<bool> {
-        let is_granted = self.send_command(Command::Grant, key)?;
-        if is_granted && std::mem::take(&mut self.wanted.keeps_inherited) {
-            self.mark_dirty();
-        }
-        Ok(is_granted)
+        self.send_command(Command::Grant, key)
     }
 
     /// Like a grant, but without a leader. The kernel refuses it once the lease has expired,

@@ -26,8 +26,6 @@ pub const TABLE: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast-fence
 /// One slot is active, one may hold the restart lease, and the others wait for responses for most
 /// of a lease.
 pub const SLOTS: Range<u32> = 0..7;
-/// The set of leases of the release that renewed by transactions.
-pub const LEGACY_LEASE_SET: &str = "leases";
 /// The set of the IPs under the long lease, and the set of its timers.
 pub const LONG: &str = "long";
 pub const ARMED_LONG: &str = "armed-long";
@@ -103,7 +101,8 @@ pub fn is_in_grant_table(name: &str) -> bool {
         "grant",
     ];
     let of_long_lease = ["long4", "long6", ARMED_LONG, "if-long", "long-slots"];
-    name == LEGACY_LEASE_SET || names.contains(&name) || of_long_lease.contains(&name)
+    // 0.1.0 has left this set on its Nodes. It can only be deleted with the rules of `lease`.
+    name == "leases" || names.contains(&name) || of_long_lease.contains(&name)
 }
 
 /// The set and the chain that [`build_check_table`] refers to. They are empty, and so let nothing
@@ -120,7 +119,7 @@ pub fn lease_rule() -> Rule {
     Rule::any().jump("slots")
 }
 
-/// The last rule of the chain `slots`. An agent of 0.5.0 ends the long lease by removing it.
+/// The last rule of the chain `slots`.
 pub fn long_lease_rule() -> Rule {
     Rule::any().jump("if-long")
 }

@@ -75,7 +75,6 @@ impl Kernel {
             leases,
             table.carried.clone(),
             table.long.clone(),
-            false,
         ))
     }
 

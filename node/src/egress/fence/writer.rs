@@ -9,7 +9,7 @@ use std::sync::mpsc::Receiver;
 
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::rules::{self, Epochs, LEGACY_LEASE_SET, LeaseDurations, Secret, TABLE};
+use super::rules::{self, Epochs, LeaseDurations, Secret, TABLE};
 use crate::egress::state::State;
 use crate::netlink::nft::{KernelTable, Transaction};
 use crate::netlink::socket::Netlink;
@@ -23,8 +23,6 @@ pub struct DesiredFence {
     pub long: BTreeSet<IpAddr>,
     /// Nothing is written until the durations are known.
     pub lengths: Option<LeaseDurations>,
-    /// Whether the lease of an older agent, which renewed by transactions, is still needed.
-    pub keeps_inherited: bool,
 }
 
 /// The result of a committed transaction.
@@ -101,7 +99,7 @@ impl Writer {
         lengths: LeaseDurations,
         secret: Option<Secret>,
     ) -> io::Result<Secret> {
-        let mut present =
+        let present =
             KernelTable::read(&self.netlink, TABLE)?.filter_by_name(rules::is_in_grant_table);
 
         // While its rule was missing, a packet capture could see the secret.
@@ -111,24 +109,13 @@ impl Writer {
         let mut table = rules::build_grant_table(&wanted.carried, &wanted.long, lengths, &secret);
         let lease_rule = rules::lease_rule();
         let had_rule = present.has_rule("lease", &lease_rule);
-
-        // An older agent's lease is in its own set and rules, which must stay until this agent has
-        // a grant.
-        let inherits = wanted.keeps_inherited && present.has_set(LEGACY_LEASE_SET);
-        if inherits {
-            present = present.filter_by_name(|name| name != "lease" && name != LEGACY_LEASE_SET);
-        } else {
-            table.add_chain("lease", None, [lease_rule.clone()]);
-        }
+        table.add_chain("lease", None, [lease_rule]);
 
         let mut transaction = Transaction::begin();
         transaction.reconcile_table(&table, &present);
         if !had_rule {
             // Removing the rule has revoked these grants.
             transaction.flush_set(TABLE, "granted");
-            if inherits {
-                transaction.append_rule(TABLE, "lease", &lease_rule);
-            }
         }
 
         let needed =

@@ -132,6 +132,7 @@ impl Session {
         }
         Some(v1::NodeReport {
             witness: Some(witness),
+            // COMPAT(0.7.0): that leader keeps the IPs of VLANs from an agent without it.
             supports_vlans: true,
             floating_digest: self.options.forwards().then_some(self.floating_digest),
             ..report

@@ -166,9 +166,7 @@ impl Session {
         }
         // The data plane of an idle agent has nothing to withdraw, and is spared two passes for
         // each heartbeat.
-        let is_leased = self.is_idle()
-            || self.fence.is_inherited()
-            || self.fence.lease_end().is_some_and(|end| now < end);
+        let is_leased = self.is_idle() || self.fence.lease_end().is_some_and(|end| now < end);
         let leased = if is_leased {
             Leased::All
         } else if self.fence.long_lease_end().is_some_and(|end| now < end) {

@@ -67,12 +67,7 @@ impl Outbox {
             .map(|(address, entry)| ((address, entry.expires), entry.hand_over))
             .unzip();
 
-        let is_earlier_leader = self.limit == 0;
-        let mut limit = if is_earlier_leader {
-            SMALL_HAND_OVER_MAX
-        } else {
-            self.limit as usize
-        };
+        let mut limit = self.limit as usize;
         if std::mem::take(&mut self.is_repeating) {
             limit = limit.min(SMALL_HAND_OVER_MAX);
         }
@@ -80,16 +75,6 @@ impl Outbox {
 
         let mut sent = Vec::new();
         for (mut hand_over, lost) in hand_overs.into_iter().zip(lost) {
-            // That leader would take a part for the whole, and let the next Node reuse the ports of
-            // the rest.
-            if lost > 0 && is_earlier_leader && hand_over.shared_block() == 0 {
-                self.discard(
-                    &hand_over.address,
-                    lost + hand_over.connections.len(),
-                    "limit",
-                );
-                continue;
-            }
             self.discard(&hand_over.address, lost, "limit");
 
             if let Some(epoch) = self.awaited.get(&hand_over.address) {
@@ -130,33 +115,5 @@ impl Outbox {
                 reason,
             });
         }
-    }
-}
-
-#[test]
-fn an_earlier_leader_gets_a_whole_hand_over_or_none() {
-    let now = Instant::now();
-    for (size, sent, discarded) in [
-        (SMALL_HAND_OVER_MAX, 1, 0),
-        (SMALL_HAND_OVER_MAX + 1, 0, SMALL_HAND_OVER_MAX + 1),
-    ] {
-        let mut outbox = Outbox::default();
-        outbox.add(
-            vec![v1::HandOver {
-                connections: vec![v1::TrackedConnection::default(); size],
-                ..Default::default()
-            }],
-            now,
-        );
-
-        assert_eq!(outbox.take_unsent().len(), sent);
-        assert_eq!(
-            outbox
-                .take_discarded(now + HAND_OVER_LIFETIME)
-                .iter()
-                .map(|discarded| discarded.connections)
-                .sum::<usize>(),
-            discarded
-        );
     }
 }

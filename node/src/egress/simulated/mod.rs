@@ -110,7 +110,7 @@ async fn run_gateway(controller: &Arc<Controller>, machine: Machine) -> io::Resu
     let kernel = Kernel::default();
     let failpoints = Failpoints::default();
     let fence = kernel.open_fence()?;
-    let witness = Witness::open(agent.node.clone(), run_dir.join("witnesses"), false)?;
+    let witness = Witness::open(agent.node.clone(), run_dir.join("witnesses"));
     let (to_plane, events) = std::sync::mpsc::channel();
     let (to_session, from_plane) = mpsc::unbounded_channel();
     let (to_writer, transactions) = std::sync::mpsc::channel();

@@ -203,6 +203,7 @@ impl Plane {
         let mapped = floating.filter(|address| self.orders.floating[address].pod_ip.is_some());
         self.next.guarded_ips = Some(mapped.collect());
         self.next.report.health = Some(v1::NodeHealth::default());
+        self.next.faults = Some(v1::ScopedFaults::default());
         if has_new_routes {
             observed.state.readings().routes = self.selected_routes();
         }

@@ -34,7 +34,7 @@ pub struct Boot {
 /// An event from outside the process.
 pub enum Stimulus {
     Welcome(v1::Welcome),
-    Order(Box<v1::NodeOrder>),
+    Order(Box<v1::NodeOrder>, v1::OrderExtension),
     StreamEnded,
     Peer(PeerMessage),
     Terminate,
@@ -46,7 +46,7 @@ pub enum Stimulus {
 
 /// An output of the process.
 pub enum Effect {
-    Heartbeat(Box<v1::NodeReport>),
+    Heartbeat(Box<v1::NodeReport>, v1::ReportExtension),
     CloseStream,
     Peer(String, PeerMessage),
     Exit,
@@ -60,8 +60,6 @@ pub struct Process {
     is_plane_stalled: bool,
     restart_lease: Duration,
     transactions: VecDeque<DesiredFence>,
-    order_extension: v1::OrderExtension,
-    report_extensions: Vec<v1::ReportExtension>,
 }
 
 impl Process {
@@ -93,19 +91,7 @@ impl Process {
             restart_lease: options.restart_lease,
             session: Session::new(options, fence, witness, Failpoints::default(), seed, now),
             transactions: VecDeque::new(),
-            order_extension: v1::OrderExtension::default(),
-            report_extensions: Vec::new(),
         })
-    }
-
-    /// Sets the extension of the next [`Stimulus::Order`].
-    pub fn extend_next_order(&mut self, extension: v1::OrderExtension) {
-        self.order_extension = extension;
-    }
-
-    /// The extension of each [`Effect::Heartbeat`] of the last stimulus.
-    pub fn take_report_extensions(&mut self) -> Vec<v1::ReportExtension> {
-        std::mem::take(&mut self.report_extensions)
     }
 
     pub fn has_transaction(&self) -> bool {
@@ -137,16 +123,13 @@ impl Process {
         boot: &mut Boot,
         now: Instant,
     ) -> Vec<Effect> {
-        self.report_extensions.clear();
-
         let mut effects = Vec::new();
         let mut next = self.convert_stimulus(stimulus, boot);
         while let Some(input) = next.take() {
             for output in self.session.handle_input(input, now) {
                 match output {
                     Output::Heartbeat(report, extension) => {
-                        effects.push(Effect::Heartbeat(report));
-                        self.report_extensions.push(extension);
+                        effects.push(Effect::Heartbeat(report, extension));
                     }
                     Output::StreamTimedOut => effects.push(Effect::CloseStream),
                     Output::Peer(node, message) => effects.push(Effect::Peer(node, message)),
@@ -186,9 +169,7 @@ impl Process {
                     .cloned()
                     .collect(),
             ),
-            Stimulus::Order(order) => {
-                Input::Order(order, std::mem::take(&mut self.order_extension))
-            }
+            Stimulus::Order(order, extension) => Input::Order(order, extension),
             Stimulus::StreamEnded => Input::StreamEnded,
             Stimulus::Peer(message) => Input::Peer(message),
             Stimulus::Terminate => Input::Stop(self.restart_lease),

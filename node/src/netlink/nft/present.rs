@@ -140,10 +140,6 @@ impl KernelTable {
         networks.into_iter().collect()
     }
 
-    pub fn has_set(&self, name: &str) -> bool {
-        self.sets.contains_key(name)
-    }
-
     pub fn has_rule(&self, chain: &str, rule: &Rule) -> bool {
         self.chains
             .get(chain)

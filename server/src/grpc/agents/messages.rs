@@ -30,6 +30,7 @@ pub fn parse_agent_id(agent: Option<&v1::AgentId>) -> Result<PutAgent, Invalid> 
         node,
         machine,
         boot,
+        ..
     } = required("agent", agent)?;
     let node = parse_object_name("agent.node", node)?;
     Ok(PutAgent {
@@ -37,6 +38,15 @@ pub fn parse_agent_id(agent: Option<&v1::AgentId>) -> Result<PutAgent, Invalid> 
         machine: name("agent.machine", machine.clone())?,
         boot: name("agent.boot", boot.clone())?,
     })
+}
+
+/// Whether an agent is of an earlier release than this replica.
+pub fn is_outdated(agent: &v1::AgentId) -> bool {
+    let parse = |version: &str| -> Vec<u64> {
+        let numbers = version.split(['.', '-', '+']).take(3);
+        numbers.map_while(|number| number.parse().ok()).collect()
+    };
+    parse(&agent.version) < parse(env!("CARGO_PKG_VERSION"))
 }
 
 pub fn sanitize_problems(request: &v1::HeartbeatRequest) -> Vec<String> {
@@ -141,4 +151,21 @@ fn problems_are_bounded_and_printable() {
         sanitize_problems(&request),
         vec!["ä".repeat(PROBLEM_CHARS_MAX); PROBLEMS_MAX]
     );
+}
+
+#[test]
+fn only_an_earlier_release_is_outdated() {
+    for (version, expected) in [
+        ("", true),
+        ("0.7.9", true),
+        (env!("CARGO_PKG_VERSION"), false),
+        ("0.100.0", false),
+        ("100.0.0-rc.1", false),
+    ] {
+        let agent = v1::AgentId {
+            version: version.to_owned(),
+            ..v1::AgentId::default()
+        };
+        assert_eq!(is_outdated(&agent), expected, "{version}");
+    }
 }

@@ -381,7 +381,7 @@ impl AgentService {
         let problem = messages::sanitize_problem(&format!("the agent is rejected: {refusal}"));
         call.pods
             .node_problems
-            .report(&call.agent.node, vec![problem], Instant::now());
+            .report(&call.agent.node, vec![problem], false, Instant::now());
         Err(refused(&refusal))
     }
 
@@ -665,6 +665,11 @@ impl Agent for AgentService {
         call.pods.node_problems.report(
             &call.agent.node,
             messages::sanitize_problems(request.get_ref()),
+            request
+                .get_ref()
+                .agent
+                .as_ref()
+                .is_some_and(messages::is_outdated),
             Instant::now(),
         );
 

@@ -444,6 +444,7 @@ async fn a_replica_checks_the_token_of_a_node_without_the_api_server() {
         node: "node".into(),
         machine: "machine".into(),
         boot: "boot".into(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
     };
     let request = HeartbeatRequest {
         agent: Some(id.clone()),

@@ -490,6 +490,7 @@ async fn a_token_counts_for_its_own_node(replicas: &mut Pods) {
             node: format!("node{node}"),
             machine,
             boot,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
         });
         let request = AttachRequest {
             agent,
