@@ -34,8 +34,6 @@ pub struct Placements {
     pub exclusions: BTreeMap<Name, BTreeSet<Name>>,
     /// The destinations and the balance of each Egress that has any.
     pub steering: BTreeMap<Name, Steering>,
-    /// Whether the cluster version has witnesses and exclusions.
-    pub has_version_2: bool,
 }
 
 /// A Node's row in the ledger.
@@ -200,7 +198,6 @@ impl Placements {
                 .exclusions()
                 .map(|(node, pools)| (node.clone(), pools.clone()))
                 .collect(),
-            has_version_2: tables.clock().rules >= 2,
         }
     }
 
@@ -523,7 +520,9 @@ mod tests {
         };
         let service = AddressUser::new(UserKind::Service, "web".into(), "front".into());
         let actions = [
-            Action::RaiseRules(RaiseRules { to: 4 }),
+            Action::RaiseRules(RaiseRules {
+                to: holdfast_statemachine::rules::FLOOR,
+            }),
             Action::pool_excluding(pool, Range::new(ip(12), ip(15)).into_iter().collect()),
             Action::PutEgress(egress),
             Action::Withhold(Withhold::new(service, vec![ip(8), ip(9)])),

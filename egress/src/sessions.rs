@@ -56,8 +56,6 @@ pub struct Sessions {
     kept_ips: BTreeSet<IpAddr>,
     /// The ranges that have belonged to a floating pool in this term. An opt-out stops no timer.
     floating_ranges: BTreeSet<(IpAddr, IpAddr)>,
-    /// Whether the cluster version has the long lease.
-    pub has_long_leases: bool,
 }
 
 /// The state of an egress IP.
@@ -142,7 +140,6 @@ impl Sessions {
             has_recovered: false,
             kept_ips: BTreeSet::new(),
             floating_ranges: BTreeSet::new(),
-            has_long_leases: false,
             agents,
             witnesses,
             watchlist,
@@ -362,7 +359,7 @@ impl Sessions {
         let differing = self
             .agents
             .iter_mut()
-            .filter(|(_, agent)| self.has_long_leases && !agent.long_lease.is_recorded());
+            .filter(|(_, agent)| !agent.long_lease.is_recorded());
         for (node, Agent { long_lease, .. }) in differing.take(PutSessions::MAX - rows.len()) {
             long_lease.proposed = long_lease.build_record();
             rows.push((name_long_lease(node), long_lease.proposed.clone()));

@@ -10,7 +10,7 @@ use holdfast_k8s_objects::{Kind, Object, ObjectMeta};
 use holdfast_k8s_translate::{self as translate, PodRequest, record};
 use holdfast_statemachine::row::PodRef;
 use holdfast_statemachine::set_aside::{PodIdentity, SetAside};
-use holdfast_statemachine::{Ledger, Name, rules};
+use holdfast_statemachine::{Ledger, Name};
 use parking_lot::Mutex;
 
 use crate::events::feedback::Feedback;
@@ -70,10 +70,6 @@ impl ResolvedPod {
     /// The addresses that a restored Pod records and that are still to be set aside. Its ADD may
     /// overtake its reconcile.
     pub fn list_preferences(&self, ledger: &Ledger) -> Vec<SetAside> {
-        if !rules::returns_addresses(ledger.tables().clock().rules) {
-            return Vec::new();
-        }
-
         let mut preferences = self
             .recorded
             .iter()

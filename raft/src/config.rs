@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use holdfast_api::connection::Connect;
 
+use holdfast_statemachine::command::PutSettings;
 use holdfast_statemachine::row::AllocationOrder;
 
 use crate::error::Error;
@@ -45,6 +46,8 @@ pub struct NodeConfig {
     pub has_self_repair: bool,
     /// The order of a new ledger. An upgraded or restored one keeps its own.
     pub allocation_order: Option<AllocationOrder>,
+    /// The settings of a new ledger, in the same way.
+    pub initial_settings: PutSettings,
     /// No cluster is bootstrapped with this replica, for this reason, until
     /// [`Node::set_bootstrap_objection`](crate::Node::set_bootstrap_objection) withdraws it.
     pub bootstrap_objection: Option<String>,
@@ -193,6 +196,7 @@ impl NodeConfig {
             rollback_window: Duration::ZERO,
             has_self_repair: false,
             allocation_order: None,
+            initial_settings: PutSettings::default(),
             bootstrap_objection: None,
             free_space: FreeSpace::default(),
             connect: Connect::default(),

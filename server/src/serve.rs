@@ -11,7 +11,6 @@ use holdfast_listener::bind_tcp;
 use holdfast_raft::{Node, ReadError};
 use holdfast_statemachine::command::PutSettings;
 use holdfast_statemachine::row::Settings;
-use holdfast_statemachine::{Action, Command, Source};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -20,7 +19,7 @@ use tracing::{error, info, warn};
 
 use crate::archive::Archiver;
 use crate::bridge::Bridge;
-use crate::config::{Config, Flags, Seed};
+use crate::config::{Config, Flags};
 use crate::error::Error;
 use crate::grpc::ServeError;
 use crate::metrics::MetricsServer;
@@ -35,7 +34,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(12);
 // Together with the server's grace period, this must stay below the 30 s after which Kubernetes
 // kills a Pod.
 const _: () = assert!(SHUTDOWN_TIMEOUT.as_secs() + grpc::GRACE.as_secs() <= 20);
-/// The timeout of one attempt to become ready or to apply the initial settings.
+/// The timeout of one attempt to become ready.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a replica until a signal or a fatal error stops it.
@@ -90,6 +89,7 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
         warn!(listen = %config.listen, "TLS is off: anyone who can reach this port has full access");
     }
 
+    let seed = node_config.initial_settings.clone();
     let has_self_repair = node_config.has_self_repair;
     let node = Node::start(node_config)
         .await
@@ -131,10 +131,10 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     let repairing = has_self_repair
         .then(|| tokio::spawn(self_repair::run(node.clone(), repair_client).boxed()));
     let mut bridged = tokio::spawn(run_bridge(node.clone(), bridge));
-    let seeding = tokio::spawn(seed_when_ready(node.clone(), name, config.seed).boxed());
+    let reporting = tokio::spawn(report_when_ready(node.clone(), name, seed).boxed());
 
     let ended = wait_for_stop(&node, &mut signals, &mut bridged, &mut serving).await;
-    seeding.abort();
+    reporting.abort();
     bridged.abort();
     observed.abort();
     for task in refreshed.into_iter().chain(repairing) {
@@ -278,8 +278,8 @@ impl Signals {
     }
 }
 
-/// Logs when the replica is ready, then seeds the settings.
-async fn seed_when_ready(node: Node, name: String, seed: Seed) {
+/// Logs when the replica is ready, and warns if the flags for a new cluster have had no effect.
+async fn report_when_ready(node: Node, name: String, seed: PutSettings) {
     loop {
         match node.ready(Instant::now() + ATTEMPT_TIMEOUT).await {
             Ok(()) => break,
@@ -288,67 +288,19 @@ async fn seed_when_ready(node: Node, name: String, seed: Seed) {
         }
     }
     info!(replica = %name, "ready");
-    if seed.policy.is_some() || seed.default_capacity.is_some() {
-        seed_settings(node, seed).await;
-    }
-}
-
-/// Applies the initial settings to a newly bootstrapped cluster. In an existing cluster, warns if
-/// its settings differ.
-async fn seed_settings(node: Node, seed: Seed) {
-    let mut revision = node.subscribe();
-    let mut leadership = node.leadership();
-    // The leader seeds an untouched ledger; the others wait for the ledger's first change.
-    while *revision.borrow_and_update() == 0 {
-        if leadership.borrow_and_update().is_some() {
-            let put = PutSettings {
-                policy: seed.policy,
-                default_capacity: seed.default_capacity,
-                ..PutSettings::default()
-            };
-            if !differs_from_seed(
-                &node.read(|ledger| ledger.tables().settings().clone()),
-                seed,
-            ) {
-                return;
-            }
-
-            let command = Command {
-                source: Source::Api,
-                only_in_term: None,
-                action: Action::PutSettings(put),
-            };
-            match node
-                .propose_here(vec![command], Instant::now() + ATTEMPT_TIMEOUT)
-                .await
-            {
-                Ok(_) => return,
-                Err(failed) => {
-                    warn!(%failed, will_retry = true, "failed to apply the initial settings; retrying");
-                }
-            }
-        }
-
-        let gone = tokio::select! {
-            changed = revision.changed() => changed.is_err(),
-            changed = leadership.changed() => changed.is_err(),
-        };
-        if gone {
-            return;
-        }
-    }
 
     let settings = node.read(|ledger| ledger.tables().settings().clone());
-    if differs_from_seed(&settings, seed) {
+    if differs_from_seed(&settings, &seed) {
         warn!(
             ?settings,
-            ?seed,
+            policy = ?seed.policy,
+            default_capacity = seed.default_capacity,
             "the current settings differ from the flags, which apply only at bootstrap: use `holdfast settings set`"
         );
     }
 }
 
-fn differs_from_seed(settings: &Settings, seed: Seed) -> bool {
+fn differs_from_seed(settings: &Settings, seed: &PutSettings) -> bool {
     seed.policy.is_some_and(|policy| settings.policy != policy)
         || seed
             .default_capacity

@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use holdfast_api::v1::{self, command::Action};
 use holdfast_k8s_translate::duration;
 use holdfast_statemachine::row::AllocationOrder;
+use holdfast_statemachine::rules::FLOOR;
 use serde::Serialize;
 
 use super::arguments::{ClientArguments, ReadOptions};
@@ -206,6 +207,11 @@ fn version_hold_warning(
         in_force, known, ..
     }: &v1::RulesStatus,
 ) -> Option<String> {
+    if (1..FLOOR).contains(&hold) {
+        return Some(format!(
+            "warning: nothing is served below cluster version {FLOOR}, so the hold becomes {FLOOR}: only a backup leads back to {hold}"
+        ));
+    }
     if (1..in_force).contains(&hold) {
         return Some(format!(
             "warning: the cluster version is already {in_force}, and a hold never lowers it: only a backup leads back to {hold}"

@@ -10,7 +10,6 @@ use holdfast_bridge::session::{Options, Unfit};
 use holdfast_raft::{Node, NodeConfig};
 use holdfast_server::bridge::Bridge;
 use holdfast_server::grpc::{self, ServeError};
-use holdfast_statemachine::rules::NEWEST;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -77,14 +76,6 @@ impl Replicas {
         let deadline = Instant::now() + READY_TIMEOUT;
         for ready in join_all(replicas.nodes.iter().map(|node| node.ready(deadline))).await {
             ready.map_err(|error| Failure::Replica(error.to_string()))?;
-        }
-
-        // A new cluster raises its version. If that comes first, the same manifests always get the
-        // same revisions.
-        for node in &replicas.nodes {
-            let mut revisions = node.subscribe();
-            let raised = revisions.wait_for(|_| node.store().meta().rules == NEWEST);
-            drop(tokio::time::timeout_at(deadline.into(), raised).await);
         }
         Ok(replicas)
     }

@@ -76,9 +76,8 @@ impl Coordinator {
     ) {
         // Once this cluster has recorded witnesses, the next leader cannot tell that the ledger was
         // restored.
-        let is_early = !self.placements.has_version_2
-            || self.sessions.has_sessions_of_backup()
-            || self.sessions.has_unrecorded_assumption();
+        let is_early =
+            self.sessions.has_sessions_of_backup() || self.sessions.has_unrecorded_assumption();
         if is_early || self.pending_proposals.contains(&Rows::Witnesses) {
             return;
         }
@@ -106,9 +105,7 @@ impl Coordinator {
 
     pub(super) fn propose_exclusions(&mut self, now: Instant) {
         // An exclusion moves IPs, so a new leader first waits for the Nodes and their reports.
-        let is_informed = self.placements.has_version_2
-            && self.cluster.is_some()
-            && self.sessions.are_holders_known();
+        let is_informed = self.cluster.is_some() && self.sessions.are_holders_known();
         if !is_informed || self.pending_proposals.contains(&Rows::Exclusions) {
             return;
         }

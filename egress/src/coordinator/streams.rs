@@ -216,10 +216,6 @@ impl Coordinator {
         }
         let has_new_health = self.record_health(node, &mut report, now);
 
-        // A leader of an earlier release, which may still be elected, would not wait for the lease.
-        if !self.sessions.has_long_leases {
-            extension.long_lease_ips.clear();
-        }
         if self
             .sessions
             .handle_report(node, report, &extension, stop, now)

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Instant;
 
-use holdfast_statemachine::rules::leases_floating_ips_longer;
 use holdfast_statemachine::session::Session;
 use holdfast_statemachine::{Ledger, Name};
 use tracing::info;
@@ -39,10 +38,9 @@ impl Sessions {
         }
     }
 
-    /// Follows the cluster version, and the pools that opt into floating IPs.
+    /// Follows the pools that opt into floating IPs.
     pub fn read_floating_settings(&mut self, ledger: &Ledger) {
         let tables = ledger.tables();
-        self.has_long_leases = leases_floating_ips_longer(tables.clock().rules);
 
         for (pool, row) in tables.pools() {
             if ledger.is_floating_pool(pool) {

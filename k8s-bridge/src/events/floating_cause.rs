@@ -11,11 +11,9 @@ pub enum FloatingCause {
          or has hostNetwork"
     )]
     NotRequested,
-    /// The cluster version or the mode has no floating IPs.
+    /// The mode has no floating IPs.
     #[error(
-        "holdfast.dev/floating-ip-pools changes no traffic yet: it needs mode standalone and cluster \
-         version 5. After an upgrade, `holdfast settings set --rules-hold 6` ends the rollback \
-         window; set the hold back to 0 afterwards"
+        "holdfast.dev/floating-ip-pools changes no traffic in mode antrea: it needs mode standalone"
     )]
     Unsupported,
     /// The Pod has no Node.

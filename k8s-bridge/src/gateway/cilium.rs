@@ -17,7 +17,7 @@ use holdfast_k8s_translate::{CiliumRequest, is_managed_policy, parse_cilium_requ
 use holdfast_statemachine::command::{DeleteEgress, EgressItem, PutEgress};
 use holdfast_statemachine::owner_kind::EgressOwner;
 use holdfast_statemachine::row::{CoolingRow, EgressItemRow, EgressRow, Holder};
-use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind, Source, Waiting, pool_spec, rules};
+use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind, Source, Waiting, pool_spec};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -337,9 +337,6 @@ pub fn compute_gateway_update(
             return (None, None);
         };
         hosted = find_host(ledger, policy, egress, &states);
-    } else if !rules::supports_cilium_policies(ledger.tables().clock().rules) {
-        // It would drop traffic until the cluster version rises.
-        return (None, None);
     }
 
     // Cilium does not notice an address that appears later, so a policy gets a new IP only with its

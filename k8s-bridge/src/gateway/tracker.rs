@@ -236,8 +236,7 @@ impl Tracker {
 
     fn review_floating_pods(&mut self) {
         let overridden = self.ledger.read(|ledger| {
-            self.selection
-                .enable_floating(ledger.supports_floating_ips());
+            self.selection.enable_floating(!ledger.is_antrea_mode());
             self.selection.list_egresses_of_floating(|pod| {
                 !ledger
                     .list_floating_ips_of(&pod.namespace, &pod.name, &pod.uid)

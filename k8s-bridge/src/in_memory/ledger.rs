@@ -4,9 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use holdfast_statemachine::Key;
 use holdfast_statemachine::attachment::{Attach, AttachmentId, PutAgent};
 use holdfast_statemachine::command::{Kubelet, Labels, PutNode};
+use holdfast_statemachine::row::Clock;
 use holdfast_statemachine::row::{AdoptionRow, Holder, PodRef};
+use holdfast_statemachine::rules::{FLOOR, Rules};
 use holdfast_statemachine::store::{owner_text, restored_rows};
 use holdfast_statemachine::{
     Action, Change, Command, Entry, Event, Ledger as Rows, PoolId, Rejection, Revision, Row, Source,
@@ -34,10 +37,20 @@ impl InMemory {
         InMemory::with_cluster_id("c")
     }
 
+    /// A replica serves no ledger below the floor.
     pub fn with_cluster_id(cluster: &str) -> InMemory {
+        InMemory::at_version(cluster, FLOOR)
+    }
+
+    pub fn at_version(cluster: &str, rules: Rules) -> InMemory {
+        let clock = Clock {
+            rules,
+            ..Rows::new().tables().clock()
+        };
+        let rows = Rows::from_rows([(Key::Clock(()), Row::Clock(clock))]);
         InMemory(Arc::new(Shared {
             cluster: cluster.to_owned(),
-            rows: RwLock::new(Rows::new()),
+            rows: RwLock::new(rows.expect("the row is sound")),
             changes: Mutex::default(),
             revision: watch::Sender::new(0),
             leads: watch::Sender::new(Some(1)),

@@ -4,11 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use holdfast_statemachine as statemachine;
-use holdfast_statemachine::command::{Extended, ObjectId, PeerSource};
+use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{
-    Action, Change, Command, Mode, Name, PoolId, Rejection, Revision, Source, rules,
-};
+use holdfast_statemachine::{Action, Change, Command, Name, PoolId, Rejection, Revision, Source};
 use tokio::sync::watch;
 
 use crate::diagnostics::trace::Trace;
@@ -142,38 +140,10 @@ impl TermLedger {
         self.ledger.recent_releases(owner)
     }
 
-    /// Whether addresses can be set aside and withheld: from cluster version 4, in mode
-    /// `standalone`.
-    pub fn returns_addresses(&self) -> bool {
-        self.read(|ledger| {
-            let tables = ledger.tables();
-            rules::returns_addresses(tables.clock().rules)
-                && tables
-                    .adoption()
-                    .is_none_or(|row| row.mode == Mode::Standalone)
-        })
-    }
-
-    /// Leaves out the parts of an action that the cluster version cannot store.
-    pub fn fit_to_version(&self, action: Action) -> Action {
-        let version = self.read(|ledger| ledger.tables().clock().rules);
-        match action {
-            // The pool's object is reconciled again when the version rises.
-            Action::Extended(Extended::PoolWithOptions { put, exclude, .. })
-                if !rules::remembers_owners(version) =>
-            {
-                Action::pool_excluding(put, exclude)
-            }
-            Action::Extended(Extended::PoolWithOptions {
-                put,
-                exclude,
-                mut options,
-            }) if !rules::stores_peer_source(version) => {
-                options.peer_source = PeerSource::PodIp;
-                Action::pool_with_options(put, exclude, options)
-            }
-            action => rules::fitted(action, version),
-        }
+    /// Whether the mode is `standalone`. Only then are addresses set aside, withheld, remembered or
+    /// floating.
+    pub fn is_standalone(&self) -> bool {
+        !self.read(holdfast_statemachine::Ledger::is_antrea_mode)
     }
 
     /// Proposes actions in entries of a bounded size, and stops at the first entry that fails.

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::command::{ObjectId, StatefulSetId};
 use holdfast_statemachine::row::{EgressItemRow, Holder, PodRef, ReservationRow};
-use holdfast_statemachine::{Change, Event, Name, PoolId, PoolKind, rules};
+use holdfast_statemachine::{Change, Event, Name, PoolId, PoolKind};
 
 use crate::ledger::term_ledger::TermLedger;
 
@@ -42,7 +42,7 @@ impl StaleReasons {
         ledger.read(|ledger| {
             let tables = ledger.tables();
             let mut keys = Vec::new();
-            if self.totals && rules::avoids_conflicts(tables.clock().rules) {
+            if self.totals {
                 keys.extend(tables.pools().keys().map(Key::pool));
             } else if self.pools {
                 let waiting = tables

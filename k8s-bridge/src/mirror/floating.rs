@@ -89,7 +89,6 @@ impl FloatingWriter {
             live,
             pod,
             addresses: &addresses,
-            is_pinned: self.ledger.read(Ledger::pins_floating_ips),
             cause: cause.as_ref(),
         };
         self.write_pod(key, facts).await;
@@ -198,7 +197,7 @@ impl FloatingWriter {
         pod: &Pod,
         addresses: &[IpAddr],
     ) -> Result<(), FloatingCause> {
-        if !self.ledger.read(Ledger::supports_floating_ips) {
+        if !self.ledger.is_standalone() {
             return Err(FloatingCause::Unsupported);
         }
         if addresses.is_empty() && pod.metadata.deletion_timestamp.is_some() {

@@ -21,8 +21,6 @@ pub(super) struct FloatingPod<'a> {
     pub(super) pod: &'a Pod,
     /// Its floating IPs in the ledger.
     pub(super) addresses: &'a [IpAddr],
-    /// Whether the ledger will never change them.
-    pub(super) is_pinned: bool,
     /// Why they do not work, if they do not.
     pub(super) cause: Option<&'a FloatingCause>,
 }
@@ -45,11 +43,11 @@ impl FloatingPod<'_> {
     }
 
     fn list_changed_annotations(&self) -> Map<String, Value> {
-        let mut wanted = vec![(FLOATING_IPS, floating::format_ips(self.addresses))];
-        if self.is_pinned {
-            let first = floating::format_first_ips(self.pod, self.addresses);
-            wanted.push((FIRST_FLOATING_IPS, first));
-        }
+        let first = floating::format_first_ips(self.pod, self.addresses);
+        let wanted = [
+            (FLOATING_IPS, floating::format_ips(self.addresses)),
+            (FIRST_FLOATING_IPS, first),
+        ];
 
         let present = &self.pod.metadata.annotations;
         wanted
@@ -60,7 +58,7 @@ impl FloatingPod<'_> {
     }
 
     fn has_lost_an_ip(&self) -> bool {
-        // Below cluster version 6, only this annotation is written.
+        // A Pod that has been running since 0.5.0 may have only this annotation.
         let shown = self.pod.metadata.annotations.get(FLOATING_IPS);
         let mut had = shown
             .and_then(|list| annotations::fixed(list).ok())

@@ -189,7 +189,7 @@ impl RecordWriter {
                     .objects
                     .cache
                     .get(&key)
-                    .filter(|_| self.ledger.returns_addresses())
+                    .filter(|_| self.ledger.is_standalone())
                 else {
                     progress.remove(&key);
                     queue.reset_backoff(&key);

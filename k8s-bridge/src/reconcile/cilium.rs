@@ -11,7 +11,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::ConditionReason;
 use holdfast_k8s_status::Refusal;
 use holdfast_k8s_translate::{self as translate, Accepted};
-use holdfast_statemachine::{Action, Name, Rejection, rules};
+use holdfast_statemachine::{Action, Name};
 use tokio::time::timeout;
 
 use super::reconciler::Reconciler;
@@ -97,10 +97,8 @@ impl Reconciler {
             let mut unused = find_unused_egresses(ledger, &policies, &planned);
             // A policy that cannot be read may name any IP.
             unused.retain(|_| policies.len() == lives.len());
-            let may_allocate =
-                has_gateway && rules::supports_cilium_policies(ledger.tables().clock().rules);
             planned
-                .retain(|put| may_allocate && !ledger.tables().egresses().contains_key(&put.name));
+                .retain(|put| has_gateway && !ledger.tables().egresses().contains_key(&put.name));
             (
                 unused
                     .into_iter()
@@ -176,15 +174,6 @@ impl Reconciler {
             return Some((ConditionReason::NO_GATEWAY, why.to_owned()));
         };
         self.ledger.read(|ledger| {
-            let in_force = ledger.tables().clock().rules;
-            if !rules::supports_cilium_policies(in_force) {
-                let not_yet = Rejection::NotYet {
-                    what: "a Cilium policy".into(),
-                    needs: 3,
-                    in_force,
-                };
-                return Some(((&not_yet).into(), not_yet.to_string()));
-            }
             let blocker =
                 compute_gateway_update(ledger, live, |egress| gateway.realised(egress)).1?;
             let reason = match &blocker {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_statemachine::set_aside::ADDRESSES_MAX;
-use holdfast_statemachine::{Action, Ledger, Revision};
+use holdfast_statemachine::{Action, Revision};
 
 use super::reconciler::Reconciler;
 use crate::ledger::Unproposed;
@@ -14,7 +14,7 @@ use crate::ledger::term_ledger::Deposed;
 
 impl Reconciler {
     pub(super) async fn confirm_addresses(&self, keys: &[Key]) -> Result<(), Deposed> {
-        if !self.ledger.read(Ledger::remembers_owners) {
+        if !self.ledger.is_standalone() {
             return Ok(());
         }
 

@@ -8,11 +8,11 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Node, Object};
-use holdfast_k8s_status::{Refusal, addresses_were_chosen, drop_replaced_choices};
+use holdfast_k8s_status::{addresses_were_chosen, drop_replaced_choices};
 use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::command::{Grant, LosePod, ObjectId, Owner, StatefulSetId};
 use holdfast_statemachine::floating::Float;
-use holdfast_statemachine::{Action, Name, Rejection, Rules, Source, rules};
+use holdfast_statemachine::{Action, Name, Source};
 use jiff::Timestamp;
 use tracing::debug;
 
@@ -245,7 +245,7 @@ impl Reconciler {
             .recorded_uid(&object)
             // A new StatefulSet or IPAMClaim inherits the reservation, once its input is complete.
             .filter(|_| {
-                !(matches!(object, ObjectId::Reservation(_)) && self.ledger.returns_addresses())
+                !(matches!(object, ObjectId::Reservation(_)) && self.ledger.is_standalone())
             })
             .filter(|uid| *uid != live.uid && !self.has_grants_outside_reservations(&key, uid))?;
 
@@ -377,8 +377,7 @@ impl Reconciler {
             return None;
         }
 
-        let follows_claims = key.kind == Kind::IpamClaim && self.ledger.returns_addresses();
-        let accepted = if follows_claims {
+        let accepted = if key.kind == Kind::IpamClaim {
             Accepted::default()
         } else {
             self.ledger
@@ -397,7 +396,6 @@ impl Reconciler {
             self.emit_warning(key, live, warning.reason, warning.text);
         }
 
-        let in_force = self.ledger.read(|ledger| ledger.tables().clock().rules);
         let action = match (translated.action, object) {
             (Some(Action::PutNode(mut put)), Object::Node(node)) => {
                 put.ready = self.evaluate_readiness(key, &put.name, node);
@@ -418,11 +416,7 @@ impl Reconciler {
                 }
                 Some(Action::PutEgress(put))
             }
-            (Some(_), Object::IpamClaim(_)) if !rules::supports_ipam_claims(in_force) => {
-                self.refuse_unsupported_claim(key, live, in_force);
-                return None;
-            }
-            (Some(Action::Reserve(reserve)), Object::IpamClaim(_)) if follows_claims => {
+            (Some(Action::Reserve(reserve)), Object::IpamClaim(_)) => {
                 return Some((self.plan_claim(key, live, reserve), translated.unread));
             }
             (Some(action), _) => Some(action),
@@ -441,11 +435,10 @@ impl Reconciler {
         };
 
         if matches!(action, Some(Action::PutPool(_))) {
-            self.warn_of_unsupported_options(key, live, object);
+            self.warn_of_unsupported_order(key, live, object);
         }
 
-        let action =
-            action.map(|action| self.ledger.fit_to_version(translated.extension.of(action)));
+        let action = action.map(|action| translated.extension.of(action));
         let actions = action
             .into_iter()
             .chain(translated.further)
@@ -472,42 +465,12 @@ impl Reconciler {
         ready
     }
 
-    fn refuse_unsupported_claim(&self, key: &Key, live: &Live, in_force: Rules) {
-        let not_yet = Rejection::NotYet {
-            what: "an IPAMClaim".into(),
-            needs: 3,
-            in_force,
-        };
-        let refusal = Refusal {
-            reason: (&not_yet).into(),
-            message: not_yet.to_string(),
-            generation: live.generation,
-        };
-        self.record_refusal(key, live, refusal);
-    }
-
-    /// Reports the annotations of a pool that the ledger cannot apply yet.
-    fn warn_of_unsupported_options(&self, key: &Key, live: &Live, pool: &Object) {
-        let options = self.ledger.read(|ledger| {
-            [
-                (
-                    translate::annotations::ALLOCATION_ORDER,
-                    ledger.remembers_owners(),
-                    "5, or in mode antrea",
-                ),
-                (
-                    translate::annotations::PEER_SOURCE,
-                    rules::stores_peer_source(ledger.tables().clock().rules),
-                    "6",
-                ),
-            ]
-        });
-
-        for (annotation, is_supported, version) in options {
-            if !is_supported && pool.metadata().annotations.contains_key(annotation) {
-                let note = format!("{annotation} has no effect below cluster version {version}");
-                self.emit_warning(key, live, EventReason::AnnotationIgnored, note);
-            }
+    /// Reports the annotation of a pool that the mode does not apply.
+    fn warn_of_unsupported_order(&self, key: &Key, live: &Live, pool: &Object) {
+        let annotation = translate::annotations::ALLOCATION_ORDER;
+        if !self.ledger.is_standalone() && pool.metadata().annotations.contains_key(annotation) {
+            let note = format!("{annotation} has no effect in mode antrea");
+            self.emit_warning(key, live, EventReason::AnnotationIgnored, note);
         }
     }
 }

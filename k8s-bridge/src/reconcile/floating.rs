@@ -84,7 +84,7 @@ impl Reconciler {
         if !is_floating
             || pod_is_gone(pod)
             || self.is_terminating_on_fenced_node(live)
-            || !self.ledger.read(Ledger::supports_floating_ips)
+            || !self.ledger.is_standalone()
         {
             self.waiting_rivals.remove(key);
             return Vec::new();
@@ -98,10 +98,8 @@ impl Reconciler {
             .read(|ledger| ledger.list_floating_ips_of(&key.namespace, &key.name, &live.uid));
 
         // Kubernetes itself ensures that no two Pods compete for an ordinal.
-        let may_yield = float.pod.ordinal.is_none()
-            && self
-                .ledger
-                .read(|ledger| ledger.pins_floating_ips() && !ledger.is_bound(&live.uid));
+        let may_yield =
+            float.pod.ordinal.is_none() && self.ledger.read(|ledger| !ledger.is_bound(&live.uid));
         if !may_yield {
             self.waiting_rivals.remove(key);
         } else if let Some(releases) = self.plan_yield(key, live, pod, &float, &held) {
@@ -208,11 +206,10 @@ impl Reconciler {
         })
     }
 
-    /// Warns of a floating reservation that the ledger cannot have yet. The StatefulSet's others go
-    /// on.
+    /// Warns of a floating reservation in mode `antrea`. The StatefulSet's others go on.
     pub(super) fn is_action_supported(&self, key: &Key, live: &Live, action: &Action) -> bool {
         let is_unsupported = matches!(action, Action::Reserve(reserve) if reserve.id.is_floating())
-            && !self.ledger.read(Ledger::supports_floating_ips);
+            && !self.ledger.is_standalone();
         if is_unsupported {
             self.emit_warning(
                 key,

@@ -12,7 +12,7 @@ use holdfast_statemachine::command::{Grant, Owner, PodOwner};
 use holdfast_statemachine::row::{Holder, PodRef};
 use holdfast_statemachine::set_aside::SetAside;
 use holdfast_statemachine::{
-    Action, Family, Ledger, Millis, Mode, Name, PoolId, PoolKind, Source, pool_spec, rules,
+    Action, Family, Ledger, Millis, Mode, Name, PoolId, PoolKind, Source, pool_spec,
 };
 
 use super::reconciler::Reconciler;
@@ -103,10 +103,8 @@ impl Reconciler {
     /// before the pool is declared, because the same log entry serves the requests that wait for
     /// it.
     pub(super) fn list_import_preferences(&self, key: &Key, pool: &Live) -> Vec<SetAside> {
-        let is_new = is_import_enabled(pool)
-            && !self
-                .importing
-                .contains(key, &self.describe_import_state(pool));
+        let is_new =
+            is_import_enabled(pool) && !self.importing.contains(key, &describe_import_state(pool));
         let Some(action) = pool.desired_action().filter(|_| is_new) else {
             return Vec::new();
         };
@@ -168,13 +166,6 @@ impl Reconciler {
         preferences
     }
 
-    /// A text that changes with a pool's ranges or the cluster version, which decide the IPs that
-    /// it imports.
-    fn describe_import_state(&self, pool: &Live) -> Name {
-        let version = self.ledger.read(|ledger| ledger.tables().clock().rules);
-        format!("{} {:?} {version}", pool.uid, pool.generation).into()
-    }
-
     /// The action that grants a Pod the free addresses that it reports.
     pub(super) fn build_import_action(&self, live: &Live) -> Option<Action> {
         let Ok(Object::Pod(pod)) = &live.object else {
@@ -197,8 +188,7 @@ impl Reconciler {
                 let is_free = !tables.grants().contains_key(&shown.address)
                     && !is_kept_for_ordinal(ledger, shown.address, &live.uid)
                     && (pod.has_sandbox() || !tables.cooling().contains_key(&shown.address));
-                let may =
-                    is_standalone && is_free && rules::reserves_by_network(tables.clock().rules);
+                let may = is_standalone && is_free;
                 ledger
                     .pool_with(shown.address)
                     .filter(|pool| may && pool.kind == PoolKind::IpPool)
@@ -241,14 +231,13 @@ impl Reconciler {
             .then_some(Action::Adopt(Adopt::Held(items)))
     }
 
-    /// Queues all Pods once the ledger has an importing pool, and again when its ranges or the
-    /// cluster version change.
+    /// Queues all Pods once the ledger has an importing pool, and again when its ranges change.
     pub(super) fn queue_pods_for_import(&self, key: &Key, pool: &Live) {
         if !is_import_enabled(pool) {
             return self.importing.remove(key);
         }
 
-        let state = self.describe_import_state(pool);
+        let state = describe_import_state(pool);
         if !self.importing.contains(key, &state) {
             self.importing.insert(key, &state);
             self.queues
@@ -256,4 +245,9 @@ impl Reconciler {
                 .add_all(self.objects.cache.keys(Kind::Pod));
         }
     }
+}
+
+/// A text that changes with a pool's ranges, which decide the IPs that it imports.
+fn describe_import_state(pool: &Live) -> Name {
+    format!("{} {:?}", pool.uid, pool.generation).into()
 }

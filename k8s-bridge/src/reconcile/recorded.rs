@@ -22,10 +22,6 @@ use crate::ledger::term_ledger::Deposed;
 /// How often the IPs that tenants mark are judged again, because labels and selectors change.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Below cluster version 5, no record is followed while this many addresses cool. A record may name
-/// pools that do not exist, so nothing else bounds them.
-const COOLING_MAX: usize = 250_000;
-
 /// The preferences of a record that the ledger still needs: those of empty slots on which it would
 /// act.
 pub fn filter_preferences(ledger: &Ledger, mut preferences: Vec<SetAside>) -> Vec<SetAside> {
@@ -46,10 +42,6 @@ pub fn filter_preferences(ledger: &Ledger, mut preferences: Vec<SetAside>) -> Ve
         }
         !is_slot_taken(ledger, item) && ledger.classify_record(item) != RecordVerdict::Ignored
     });
-
-    if !ledger.remembers_owners() {
-        preferences.truncate(COOLING_MAX.saturating_sub(tables.cooling().len()));
-    }
     preferences
 }
 
@@ -123,7 +115,7 @@ impl Reconciler {
     /// Withholds the IPs that these objects name, and sets aside those that they record. Returns
     /// `false` if that failed, so that nothing may be allocated yet.
     pub(crate) async fn protect_addresses(&self, keys: &[Key]) -> Result<bool, Deposed> {
-        if !self.ledger.returns_addresses() {
+        if !self.ledger.is_standalone() {
             return Ok(true);
         }
 
@@ -208,10 +200,7 @@ impl Reconciler {
 
             if !allowed.is_empty() {
                 self.ledger
-                    .propose(vec![
-                        self.ledger
-                            .fit_to_version(Action::SetAsideFor(reason, allowed)),
-                    ])
+                    .propose(vec![Action::SetAsideFor(reason, allowed)])
                     .await?;
             }
         }
@@ -253,7 +242,7 @@ impl Reconciler {
         let is_running = matches!(object, Object::Pod(pod) if pod.has_sandbox());
         let is_gone =
             matches!(object, Object::Pod(pod) if holdfast_k8s_translate::pod_is_gone(pod));
-        if is_gone || (is_running && !self.ledger.read(Ledger::remembers_owners)) {
+        if is_gone {
             return Some((Vec::new(), true));
         }
 

@@ -35,10 +35,10 @@ impl Reconciler {
 
         // With an invalid annotation, the Pod keeps the identity that it has.
         let identity = translate::parse_identity(object).ok()?;
-        if !self.ledger.returns_addresses() {
+        if !self.ledger.is_standalone() {
             if identity.is_some() {
                 let note = format!(
-                    "{} has no effect on a Pod below cluster version 4, or in mode antrea",
+                    "{} has no effect on a Pod in mode antrea",
                     annotations::WHEN_DELETED
                 );
                 self.emit_warning(key, live, EventReason::AnnotationIgnored, note);

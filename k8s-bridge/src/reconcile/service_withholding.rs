@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use holdfast_statemachine::address_user::{AddressUser, UserKind};
-use holdfast_statemachine::{Ledger, Name, PoolId};
+use holdfast_statemachine::{Name, PoolId};
 
 use super::named_addresses::plan_withholding_all;
 use super::pool_access::find_pool;
@@ -15,7 +15,7 @@ use crate::ledger::Unproposed;
 
 impl Reconciler {
     /// Brings the ledger up to date with a new list of the Services. With `None`, the last list is
-    /// judged again, because a pool, a Namespace or the cluster version may have changed.
+    /// judged again, because a pool or a Namespace may have changed.
     pub(super) async fn withhold_service_addresses(
         &self,
         listed: Option<AddressesByService>,
@@ -39,14 +39,8 @@ impl Reconciler {
     }
 
     fn judge_services(&self, services: &AddressesByService) -> BTreeMap<AddressUser, Vec<IpAddr>> {
-        let distrusts_spec = self.ledger.read(Ledger::remembers_owners);
-        let spec_kind = if distrusts_spec {
-            UserKind::ServiceSpec
-        } else {
-            UserKind::Service
-        };
         let has_requests = services.values().any(|all| all.requested.is_some());
-        let pools = if distrusts_spec && has_requests {
+        let pools = if has_requests {
             self.list_pool_access()
         } else {
             Vec::new()
@@ -73,7 +67,7 @@ impl Reconciler {
                 .or_default()
                 .extend(&all.ingress);
             named
-                .entry(user(spec_kind))
+                .entry(user(UserKind::ServiceSpec))
                 .or_default()
                 .extend(all.external.iter().chain(&requested));
         }

@@ -83,7 +83,7 @@ impl Services {
 
     /// Withholds the IPs of the existing Services. Retries until that succeeds.
     pub async fn withhold_listed(&self, reconciler: &Reconciler) -> Result<(), Deposed> {
-        for failures in (0..).take_while(|_| self.ledger.returns_addresses()) {
+        for failures in (0..).take_while(|_| self.ledger.is_standalone()) {
             let named = self
                 .list_services(list_named_addresses)
                 .await
@@ -98,11 +98,10 @@ impl Services {
         Ok(())
     }
 
-    /// Withholds the IPs of Services as they change, from cluster version 4 on, until the future is
-    /// dropped.
+    /// Withholds the IPs of Services as they change, in mode `standalone`, until the future is dropped.
     pub async fn run_watch(self, reconciler: Arc<Reconciler>) {
         let mut revision = self.ledger.revision();
-        while !self.ledger.returns_addresses() {
+        while !self.ledger.is_standalone() {
             if revision.changed().await.is_err() {
                 return std::future::pending().await;
             }

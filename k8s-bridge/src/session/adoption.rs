@@ -21,8 +21,8 @@ use holdfast_statemachine::adopt::{Adopt, AdoptItem, Conflict, Mode};
 use holdfast_statemachine::command::Undrain;
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Action, Name, PoolId, Source, rules};
-use tokio::time::{Instant, sleep, timeout};
+use holdfast_statemachine::{Action, Name, PoolId, Source};
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::absent_owners::AbsentOwners;
@@ -42,11 +42,6 @@ use crate::watch::Objects;
 
 /// The most claims in one entry.
 const ENTRY_MAX: usize = 200;
-/// How long a new cluster may take to raise its version. The leader polls the members twice a
-/// second.
-const VERSION_WAIT: Duration = Duration::from_secs(2);
-/// The same for a restored cluster, in which more is at stake.
-const RESTORED_VERSION_WAIT: Duration = Duration::from_secs(15);
 
 const OPTIONAL_LIST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -96,17 +91,12 @@ impl Adoption {
     ) -> Result<(), Deposed> {
         self.feedback.report.enter(Phase::Adopting);
         let is_restored = self.claims().is_restored();
-        self.wait_for_cluster_version().await;
         self.wait_for_optional_kinds().await;
 
-        let protects_absent = is_restored && self.ledger.returns_addresses();
+        let protects_absent = is_restored && self.ledger.is_standalone();
         if protects_absent {
             self.set_aside_for_absent(|absent| absent.plan_for_egresses())
                 .await?;
-        } else if is_restored && self.mode == Mode::Standalone {
-            warn!(
-                "the IPs of absent owners are freed, because the restored ledger stays below cluster version 4"
-            );
         }
         if is_restored {
             for release in self.claims().release_outdated_ipam_claims() {
@@ -259,48 +249,9 @@ impl Adoption {
         services.withhold_listed(reconciler).await
     }
 
-    /// A new cluster begins at version 1, which would refuse exclusions and give out the addresses
-    /// of Nodes. A restored one has the backup's version, which may be too low to set addresses
-    /// aside.
-    async fn wait_for_cluster_version(&self) {
-        let is_restored = self.claims().is_restored() && self.mode == Mode::Standalone;
-        let is_settled = || {
-            self.ledger.read(|it| {
-                let version = it.tables().clock().rules;
-                let is_enough = if is_restored {
-                    rules::remembers_owners(version)
-                } else {
-                    rules::avoids_conflicts(version)
-                };
-                is_enough || (1..=version).contains(&it.tables().settings().rules_hold)
-            })
-        };
-
-        let mut revision = self.ledger.revision();
-        let settled = async { while !is_settled() && revision.changed().await.is_ok() {} };
-        // A member that is down or older holds the version back.
-        timeout(
-            if is_restored {
-                RESTORED_VERSION_WAIT
-            } else {
-                VERSION_WAIT
-            },
-            settled,
-        )
-        .await
-        .ok();
-    }
-
-    /// Waits for the lists of IPAMClaims, Cilium policies and, from cluster version 2, networks, in
-    /// mode `standalone`.
+    /// Waits for the lists of IPAMClaims, Cilium policies and networks, in mode `standalone`.
     async fn wait_for_optional_kinds(&self) {
-        let has_networks = self
-            .ledger
-            .read(|it| rules::reserves_by_network(it.tables().clock().rules));
-        for kind in [Kind::IpamClaim, Kind::CiliumPolicy]
-            .into_iter()
-            .chain(has_networks.then_some(Kind::Network))
-        {
+        for kind in [Kind::IpamClaim, Kind::CiliumPolicy, Kind::Network] {
             let began = Instant::now();
             while self.mode == Mode::Standalone && !self.objects.cache.is_settled(kind) {
                 if began.elapsed() > REQUEST_TIMEOUT {
@@ -320,14 +271,7 @@ impl Adoption {
         let Action::PutPool(put) = &action else {
             return action;
         };
-        let is_known = self
-            .ledger
-            .read(|it| rules::avoids_conflicts(it.tables().clock().rules));
-        let live = self
-            .objects
-            .cache
-            .get(&Key::pool(&put.pool))
-            .filter(|_| is_known);
+        let live = self.objects.cache.get(&Key::pool(&put.pool));
         let translated = live.and_then(|live| {
             translate::translate(Accepted::default(), live.object.as_ref().ok()?, None, &()).ok()
         });
@@ -652,7 +596,7 @@ impl Adoption {
     /// Proposes until there is an outcome, and reports its conflicts. Returns the rejection, if
     /// any.
     async fn propose_with_retry(&self, action: Action) -> Result<Option<String>, Deposed> {
-        let action = self.ledger.fit_to_version(self.with_exclusions(action));
+        let action = self.with_exclusions(action);
         let mut failures = 0;
         loop {
             match self.ledger.propose(vec![action.clone()]).await {

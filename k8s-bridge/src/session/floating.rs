@@ -125,13 +125,9 @@ impl FloatingImport<'_> {
 
         // The reconciler repeats these later, and reports their rejections.
         let mut actions = Vec::new();
-        for mut float in pods {
+        for float in pods {
             // Without its request, a Pod could get an IP of the backup's template for life.
-            if !self.ledger.read(Ledger::pins_floating_ips) {
-                float.addresses.clear();
-            } else if float.addresses.is_empty()
-                || skipped.iter().any(|(pod, _)| *pod == to_key(&float))
-            {
+            if float.addresses.is_empty() || skipped.iter().any(|(pod, _)| *pod == to_key(&float)) {
                 continue;
             }
             actions.push(Action::Float(float));
@@ -149,13 +145,8 @@ impl FloatingImport<'_> {
                 continue;
             }
 
-            // Below cluster version 6, its ordinal takes them over afterwards: R29.4.
-            let mut request = float.clone();
-            if !self.ledger.read(Ledger::pins_floating_ips) {
-                request.pod.ordinal = None;
-            }
-            match self.ledger.preview(&Action::Float(request.clone())).await {
-                Ok(_) => allowed.push(request),
+            match self.ledger.preview(&Action::Float(float.clone())).await {
+                Ok(_) => allowed.push(float.clone()),
                 Err(rejection) => skipped.push(describe_skipped(float, &rejection.to_string())),
             }
         }
@@ -221,7 +212,7 @@ impl FloatingImport<'_> {
     }
 
     fn list_pods(&self) -> Vec<Float> {
-        if !self.ledger.read(Ledger::supports_floating_ips) {
+        if !self.ledger.is_standalone() {
             return Vec::new();
         }
 
@@ -313,7 +304,7 @@ fn add_successor_pools(ledger: &Ledger, float: &mut Float) {
         let name = name.clone();
         ledger.tables().pools().contains_key(&PoolId { kind, name })
     };
-    if !ledger.pins_floating_ips() || float.pools.iter().all(exists) {
+    if float.pools.iter().all(exists) {
         return;
     }
 
@@ -331,11 +322,10 @@ fn add_successor_pools(ledger: &Ledger, float: &mut Float) {
 fn is_served(ledger: &Ledger, float: &Float) -> bool {
     let pod = &float.pod;
     match &pod.ordinal {
-        Some((id, ordinal)) if ledger.pins_floating_ips() => {
+        Some((id, ordinal)) => {
             let held = ledger.addresses_of_ordinal(id, *ordinal);
             float.addresses.iter().all(|address| held.contains(address))
         }
-        Some((id, ordinal)) => !ledger.addresses_of_ordinal(id, *ordinal).is_empty(),
         None => ledger.is_floating_pod(&pod.namespace, &pod.name, &pod.uid),
     }
 }

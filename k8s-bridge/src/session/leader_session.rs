@@ -10,7 +10,6 @@ use holdfast_k8s_client::{
 };
 use holdfast_k8s_objects::lane::Lane;
 use holdfast_statemachine::adopt::Mode;
-use holdfast_statemachine::rules;
 use kube::{Client, Resource};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -111,7 +110,7 @@ impl LeaderSession {
         }
 
         // This precedes the lanes, which would free the IPs of the missing owners.
-        if restores.has_unprotected_owners() && session.ledger.returns_addresses() {
+        if restores.has_unprotected_owners() && session.ledger.is_standalone() {
             if !wait_for_lists(lists.clone()).await {
                 return SessionEnd::Failed;
             }
@@ -428,21 +427,12 @@ impl LeaderSession {
                 spawn_informer::<Nodes>(&informer, tasks),
                 spawn_informer::<Egresses>(&informer, tasks),
             ]);
-            let ledger = self.ledger.clone();
-            let optional = informer.clone();
             tasks.spawn(async move {
-                let claims = optional.clone().watch_optional_kind::<IpamClaims>();
-                tokio::join!(claims, optional.watch_optional_kind::<CiliumPolicies>());
-            });
-            tasks.spawn(async move {
-                // Without networks in the cache, no action needs more than cluster version 1.
-                let mut revision = ledger.revision();
-                while !ledger.read(|it| rules::reserves_by_network(it.tables().clock().rules)) {
-                    if revision.changed().await.is_err() {
-                        return std::future::pending().await;
-                    }
-                }
-                informer.watch_optional_kind::<Networks>().await;
+                tokio::join!(
+                    informer.clone().watch_optional_kind::<IpamClaims>(),
+                    informer.clone().watch_optional_kind::<CiliumPolicies>(),
+                    informer.watch_optional_kind::<Networks>(),
+                );
             });
         }
         listed

@@ -95,11 +95,8 @@ impl Claims<'_> {
                 && list_claim_addresses(&live)
                     .iter()
                     .any(|it| !held.contains(it));
-            // From cluster version 4, the IPs of a previous claim are set aside for its successor
-            // instead.
-            let is_previous = uid != live.uid && !self.ledger.returns_addresses();
-            (is_previous || has_other_address)
-                .then_some(Action::ReleaseReservation(ReleaseReservation { id, uid }))
+            // The IPs of a previous claim are otherwise set aside for its successor.
+            has_other_address.then_some(Action::ReleaseReservation(ReleaseReservation { id, uid }))
         };
         self.cache
             .list(Kind::IpamClaim)

@@ -111,7 +111,7 @@ async fn find_unrecorded_holder(
     client: &Client,
     plan: &Plan,
 ) -> Result<Option<String>, FailedRequest> {
-    let todo = "check with `holdfast status` that the controller runs in mode standalone at cluster version 2";
+    let todo = "check with `holdfast status` that the controller runs in mode standalone";
     for name in plan.pools.iter().map(name_of) {
         let pool = with_timeout(Watched::<IpPools>::api(client.clone()).get(name)).await;
         let live = pool

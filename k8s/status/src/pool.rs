@@ -295,8 +295,8 @@ fn suggest_inheritance(ledger: &Ledger, id: &PoolId, waiting: &Waiting) -> &'sta
 
     let are_external = id.kind == PoolKind::ExternalIpPool && with.kind == id.kind;
     if are_external && !ledger.tables().pools().contains_key(with) {
-        "; that pool is deleted, but its IPs are still held: from cluster version 6, a floating pool \
-         inherits them if it admits the Namespaces of all their holders"
+        "; that pool is deleted, but its IPs are still held: a floating pool inherits them \
+         if it admits the Namespaces of all their holders"
     } else {
         ""
     }

@@ -2,7 +2,7 @@
 //!
 //! A network whose IPAM is `holdfast-ipam` gets a reservation of its own. The exception is a
 //! network that allocates from the pool in which the pool annotation reserves a block: it uses that
-//! block, as it did before cluster version 2.
+//! block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -33,7 +33,7 @@ pub struct Translated {
     pub action: Option<Action>,
     /// The actions that follow it, for the networks of a StatefulSet or a Pod.
     pub further: Vec<Action>,
-    /// The fields that cluster version 2 adds to the action.
+    /// The fields that only an `Action::Extended` has.
     pub extension: Extension,
     /// Warnings for the object's author.
     pub warnings: Vec<Warning>,

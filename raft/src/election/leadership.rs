@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use holdfast_statemachine::rules::FLOOR;
 use openraft::ServerState;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::lifecycle::Lifecycle;
@@ -20,6 +22,9 @@ const FIRST_LEASE_FACTOR: u32 = 5;
 /// It leads a term once it has applied an entry of that term, so that its ledger has everything
 /// committed before. It leads only while it holds the lease, whatever openraft reports. It resumes
 /// in the same term if it regains the lease before another replica is elected.
+///
+/// A leader *serves* once its ledger has reached [`FLOOR`]. Until then it only replicates its log
+/// and changes the members.
 pub(crate) struct Leadership {
     raft: Raft,
     lease: Arc<LeaderLease>,
@@ -30,6 +35,11 @@ pub(crate) struct Leadership {
     step_down_timeout: Duration,
     /// Publishes the term in which this replica leads.
     term: watch::Sender<Option<u64>>,
+    /// Publishes the term in which it serves.
+    serving_term: watch::Sender<Option<u64>>,
+    applied: watch::Receiver<Applied>,
+    /// Why it cannot raise the cluster version to [`FLOOR`].
+    floor_obstacle: Mutex<Option<String>>,
     transferring: AtomicBool,
 }
 
@@ -38,7 +48,8 @@ impl Leadership {
         raft: Raft,
         lease: Arc<LeaderLease>,
         (lease_time, step_down_timeout): (Duration, Duration),
-        term: watch::Sender<Option<u64>>,
+        [term, serving_term]: [watch::Sender<Option<u64>>; 2],
+        applied: watch::Receiver<Applied>,
     ) -> Leadership {
         Leadership {
             raft,
@@ -46,6 +57,9 @@ impl Leadership {
             lease_time,
             step_down_timeout,
             term,
+            serving_term,
+            applied,
+            floor_obstacle: Mutex::default(),
             transferring: AtomicBool::new(false),
         }
     }
@@ -62,6 +76,43 @@ impl Leadership {
     /// Watches the term in which this replica leads.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<u64>> {
         self.term.subscribe()
+    }
+
+    /// The term in which this replica serves at this moment.
+    pub(crate) fn serving_term(&self) -> Option<u64> {
+        if self.is_below_floor() {
+            None
+        } else {
+            self.term()
+        }
+    }
+
+    /// Watches the term in which this replica serves.
+    pub(crate) fn subscribe_to_serving(&self) -> watch::Receiver<Option<u64>> {
+        self.serving_term.subscribe()
+    }
+
+    fn is_below_floor(&self) -> bool {
+        self.applied.borrow().rules < FLOOR
+    }
+
+    /// Why this replica would not serve if it led.
+    pub(crate) fn check_floor(&self) -> Result<(), String> {
+        if !self.is_below_floor() {
+            return Ok(());
+        }
+
+        let obstacle = self.floor_obstacle.lock().clone();
+        Err(obstacle
+            .unwrap_or_else(|| format!("the leader is raising the cluster version to {FLOOR}")))
+    }
+
+    /// Returns whether it has changed.
+    pub(crate) fn set_floor_obstacle(&self, obstacle: Option<String>) -> bool {
+        let mut current = self.floor_obstacle.lock();
+        let has_changed = *current != obstacle;
+        *current = obstacle;
+        has_changed
     }
 
     /// The time before which no other replica can be elected, if this one was elected in `term`.
@@ -129,12 +180,8 @@ impl Leadership {
 
     /// Keeps [`Leadership::term`] up to date, and reports a fatal error if openraft stops. This
     /// wakes when the leader changes and when the lease may have expired, but not at every entry.
-    pub(crate) async fn track_term(
-        self: Arc<Self>,
-        mut applied: watch::Receiver<Applied>,
-        heartbeat: Duration,
-        lifecycle: Lifecycle,
-    ) {
+    pub(crate) async fn track_term(self: Arc<Self>, heartbeat: Duration, lifecycle: Lifecycle) {
+        let mut applied = self.applied.clone();
         let mut server = self.raft.server_metrics();
         // The start of the period in which this replica is elected, has no lease, and still reaches
         // some follower.
@@ -186,12 +233,13 @@ impl Leadership {
                 Some(_) => lease_end,
                 None => elected.map(|_| now + heartbeat),
             };
+            let is_below_floor = self.is_below_floor();
             self.set_term(leads, term.is_some());
 
-            let waits_for_own_entry = elected.is_some() && term.is_none();
+            let waits_for_entry = elected.is_some() && (term.is_none() || is_below_floor);
             let changed = tokio::select! {
                 changed = server.changed() => changed,
-                Ok(()) = applied.changed(), if waits_for_own_entry => Ok(()),
+                Ok(()) = applied.changed(), if waits_for_entry => Ok(()),
                 () = sleep_until(next_check) => Ok(()),
             };
             if changed.is_err() {
@@ -229,6 +277,10 @@ impl Leadership {
     }
 
     fn set_term(&self, leads: Option<u64>, is_elected: bool) {
+        let serves = if self.is_below_floor() { None } else { leads };
+        self.serving_term
+            .send_if_modified(|term| std::mem::replace(term, serves) != serves);
+
         let changed = self
             .term
             .send_if_modified(|term| std::mem::replace(term, leads) != leads);

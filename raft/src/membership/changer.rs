@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_api::raft::v1 as pb;
+use holdfast_statemachine::rules::FLOOR;
 use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::sync::{MutexGuard, watch};
@@ -337,9 +338,9 @@ impl MemberChanger {
         is_ours && membership.membership().get_node(&answer.node).is_none()
     }
 
-    /// Refuses a build that does not support the current cluster version.
+    /// Refuses a build that does not support the current cluster version, or the floor.
     fn check_build(&self, name: &str, build: Option<pb::Build>) -> Result<(), MemberError> {
-        let in_force = self.applied.borrow().rules;
+        let in_force = self.applied.borrow().rules.max(FLOOR);
         let known = wire::decode_build(build).map_or(0, |build| build.rules);
         if known >= in_force {
             return Ok(());

@@ -1,5 +1,5 @@
 //! The leader raises the cluster version once every member's build supports it, and the rollback
-//! window is over.
+//! window is over. To [`FLOOR`], it raises it as soon as [`FloorCheck`] allows.
 //!
 //! It polls all members, voters and learners, and decides from a single round of responses. A
 //! response from an earlier term, or from before a restart, may be stale.
@@ -8,14 +8,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_statemachine::command::RaiseRules;
+use holdfast_statemachine::command::{PutSettings, RaiseRules};
 use holdfast_statemachine::row::AllocationOrder;
-use holdfast_statemachine::rules::{NEWEST, Rules};
+use holdfast_statemachine::rules::{FLOOR, NEWEST, Rules};
 use holdfast_statemachine::{Action, Command, Source, Store};
 use parking_lot::Mutex;
 
+use super::floor::FloorCheck;
 use super::poller::MemberReport;
 use super::rollback_window::RollbackWindow;
+use crate::election::Leadership;
 use crate::network::members::Members;
 use crate::request::Proposer;
 use crate::status::{Build, HeldBack, RulesStatus};
@@ -49,8 +51,8 @@ impl MemberBuilds {
         let known = builds
             .values()
             .map(|(name, build)| (name, build.as_ref().map(|build| build.rules)));
-        let mut held_back = find_upgrade_blockers(in_force, hold, known);
-        if hold == 0 && !builds.is_empty() {
+        let mut held_back = find_upgrade_blockers(in_force, lift_hold(hold), known);
+        if hold == 0 && in_force >= FLOOR && !builds.is_empty() {
             let remaining = window.remaining(in_force, Instant::now());
             held_back.extend(remaining.map(|remaining| HeldBack::RollbackWindow { remaining }));
         }
@@ -73,15 +75,18 @@ pub(crate) struct VersionUpgrader {
     pub(crate) window: Arc<RollbackWindow>,
     /// A new cluster is raised to this version without a rollback window.
     pub(crate) bootstrap_version: Rules,
-    /// The allocation order of a new cluster.
+    /// The allocation order and the settings of a new cluster.
     pub(crate) initial_order: Option<AllocationOrder>,
+    pub(crate) initial_settings: PutSettings,
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) floor: FloorCheck,
 }
 
 impl VersionUpgrader {
-    /// Raises the cluster version if all members reported in this round that they support a newer
-    /// one. `term` is the one in which this replica leads.
+    /// Raises the cluster version as far as the reports of this round allow. `term` is the one in
+    /// which this replica leads.
     pub(crate) async fn raise_if_supported(
-        &self,
+        &mut self,
         term: u64,
         reports: &BTreeMap<NodeId, MemberReport>,
     ) {
@@ -89,32 +94,15 @@ impl VersionUpgrader {
             let tables = ledger.tables();
             (tables.clock().rules, tables.settings().rules_hold)
         });
-        let known = reports
-            .values()
-            .map(|report| report.build.as_ref().map(|build| build.rules));
-        // `None` sorts first, so a poll in which a member did not respond records nothing.
-        if let Some(supported) = known.clone().min().flatten() {
-            self.window.record_support(supported, Instant::now());
-        }
-        let Some(to) = target_version(in_force, hold, known) else {
-            return;
-        };
-        // A backup may be older than the upgrade, and the objects may already depend on the newer
-        // version.
-        let is_restoring = self.store.read(|ledger| {
-            ledger
-                .tables()
-                .adoption()
-                .is_some_and(|row| row.restored && !row.complete)
-        });
-        // An operator who sets a hold chooses the moment too.
-        if hold == 0
-            && !is_restoring
-            && to > self.bootstrap_version
-            && self.window.remaining(in_force, Instant::now()).is_some()
-        {
+        let supported = self.choose_version(in_force, lift_hold(hold), reports);
+        if in_force < FLOOR && !self.may_raise_to_floor(reports) {
             return;
         }
+        let to = supported.max(FLOOR);
+        if to == in_force && hold == lift_hold(hold) {
+            return;
+        }
+
         // No replica may join between the answers and the entry, because its build may not support
         // the new cluster version. One that joins later is checked against the version in effect.
         let Ok(_changing) = self.changing.try_lock() else {
@@ -130,19 +118,8 @@ impl VersionUpgrader {
             return;
         }
 
-        // In the entry that makes the order possible, so that neither a crash nor an allocation
-        // comes between.
-        let seed = self
-            .initial_order
-            .map(Action::PutAllocationOrder)
-            .filter(|action| {
-                (in_force + 1..=to.min(self.bootstrap_version)).contains(&action.rules())
-            });
-
         // The commands take effect only in this term. A later leader may have changed the members.
-        let actions = [Action::RaiseRules(RaiseRules { to })]
-            .into_iter()
-            .chain(seed);
+        let actions = self.plan_upgrade(in_force, hold, to).into_iter();
         let commands = actions
             .map(|action| Command {
                 source: Source::Api,
@@ -162,17 +139,101 @@ impl VersionUpgrader {
                 tracing::warn!(rules = to, %error, will_retry = true, "a command of the version upgrade was rejected");
             }
             Ok(_) => {
-                tracing::info!(
-                    rules = to,
-                    before = in_force,
-                    "raised the cluster version: all members support it"
-                );
+                if hold != lift_hold(hold) {
+                    tracing::warn!(
+                        hold = FLOOR,
+                        before = hold,
+                        "raised rules-hold: nothing is served below that version"
+                    );
+                }
+                if to > in_force {
+                    tracing::info!(rules = to, before = in_force, "raised the cluster version");
+                }
             }
             Err(error) => {
                 tracing::warn!(rules = to, %error, will_retry = true, "failed to raise the cluster version");
             }
         }
     }
+
+    /// The version that all members, the hold and the rollback window allow. It is never below
+    /// `in_force`.
+    fn choose_version(
+        &self,
+        in_force: Rules,
+        hold: Rules,
+        reports: &BTreeMap<NodeId, MemberReport>,
+    ) -> Rules {
+        let known = reports
+            .values()
+            .map(|report| report.build.as_ref().map(|build| build.rules));
+        // `None` sorts first, so a poll in which a member did not respond records nothing.
+        if let Some(supported) = known.clone().min().flatten() {
+            self.window.record_support(supported, Instant::now());
+        }
+        let Some(to) = target_version(in_force, hold, known) else {
+            return in_force;
+        };
+
+        // A backup may be older than the upgrade, and the objects may already depend on the newer
+        // version.
+        let is_restoring = self.store.read(|ledger| {
+            ledger
+                .tables()
+                .adoption()
+                .is_some_and(|row| row.restored && !row.complete)
+        });
+        // An operator who sets a hold chooses the moment too.
+        let must_wait = hold == 0
+            && !is_restoring
+            && to > self.bootstrap_version
+            && self.window.remaining(in_force, Instant::now()).is_some();
+        if must_wait { in_force } else { to }
+    }
+
+    /// Publishes the reason if not.
+    fn may_raise_to_floor(&mut self, reports: &BTreeMap<NodeId, MemberReport>) -> bool {
+        let obstacle = self.floor.check_reports(reports, Instant::now()).err();
+        if self.leadership.set_floor_obstacle(obstacle.clone())
+            && let Some(why) = &obstacle
+        {
+            tracing::warn!(why, will_retry = true, "cannot raise the cluster version");
+        }
+        obstacle.is_none()
+    }
+
+    /// The commands of the entry. Those of a new cluster are among them, so that neither a crash nor
+    /// an allocation comes between.
+    fn plan_upgrade(&self, in_force: Rules, hold: Rules, to: Rules) -> Vec<Action> {
+        let mut actions = Vec::new();
+        // The ledger refuses a version above the hold.
+        if hold != lift_hold(hold) {
+            actions.push(Action::PutSettings(PutSettings {
+                rules_hold: Some(FLOOR),
+                force: true,
+                ..PutSettings::default()
+            }));
+        }
+        actions.push(Action::RaiseRules(RaiseRules { to }));
+
+        if let Some(order) = self.initial_order.map(Action::PutAllocationOrder)
+            && (in_force + 1..=self.bootstrap_version).contains(&order.rules())
+        {
+            actions.push(order);
+        }
+        let is_new = self
+            .store
+            .read(|ledger| ledger.tables().clock().revision == 0);
+        if is_new && self.initial_settings != PutSettings::default() {
+            actions.push(Action::PutSettings(self.initial_settings.clone()));
+        }
+        actions
+    }
+}
+
+/// A hold below the floor counts as one at the floor. 0 is no hold.
+fn lift_hold(hold: Rules) -> Rules {
+    if hold == 0 { 0 } else { hold.max(FLOOR) }
 }
 
 /// The cluster version to activate: the newest that every member supports and the hold allows, if

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `poller` | polls the members for their free space, build and digest |
 //! | `rollback_window` | delays a new cluster version after an upgrade |
+//! | `floor` | whether the members allow the lowest cluster version that is served |
 //! | `cluster_version` | raises the cluster version once every member supports it |
 //! | `change` | the membership changes that an operator can request |
 //! | `resignation` | makes an unfit leader hand over |
@@ -20,6 +21,7 @@ mod change;
 mod changer;
 pub(crate) mod cluster_version;
 mod duplicate_restore;
+pub(crate) mod floor;
 mod non_member;
 pub(crate) mod poller;
 mod removal;

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_api::raft::v1 as pb;
+use holdfast_statemachine::rules::FLOOR;
 use holdfast_statemachine::store::{Operation, Operations};
 use tonic::Status;
 
@@ -320,11 +321,10 @@ async fn identify_empty_replica(
     if let Some(why) = &answer.bootstrap_objection {
         return Err(waiting_for_member_error(member, why));
     }
-    // A new ledger is at cluster version 1. Every build that reports its supported versions has it.
-    if wire::decode_build(answer.build).is_none() {
+    if wire::decode_build(answer.build).is_none_or(|build| build.rules < FLOOR) {
         return Err(waiting_for_member_error(
             member,
-            "the replica there does not report its supported cluster version",
+            &format!("the replica there does not support cluster version {FLOOR}: upgrade it"),
         ));
     }
     Ok(answer.node)

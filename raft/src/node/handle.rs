@@ -236,16 +236,16 @@ impl Node {
     }
 
     /// Watches the term in which this replica leads; `None` while it does not. A replica leads once
-    /// its ledger has everything committed in earlier terms, and for as long as a quorum follows
-    /// it.
+    /// its ledger has everything committed in earlier terms and has reached the cluster version
+    /// [`FLOOR`](holdfast_statemachine::rules::FLOOR), and for as long as a quorum follows it.
     pub fn leadership(&self) -> watch::Receiver<Option<u64>> {
-        self.replica.leader_term.subscribe()
+        self.replica.serving_term.subscribe()
     }
 
     /// The term in which this replica leads at this moment, so that no other replica can have been
     /// elected since. Unlike [`leadership`](Node::leadership), this is never late.
     pub fn leads_now(&self) -> Option<u64> {
-        self.replica.running()?.leadership.term()
+        self.replica.running()?.leadership.serving_term()
     }
 
     /// Whether this replica is the leader, or has heard from one within the maximum election

@@ -28,6 +28,13 @@ impl Node {
             .collect()
     }
 
+    /// Why this replica serves nothing although it is the leader.
+    pub fn describe_refusal_to_serve(&self) -> Option<String> {
+        let leadership = &self.replica.running()?.leadership;
+        leadership.term()?;
+        leadership.check_floor().err()
+    }
+
     /// Names this replica's disk, if it delays the present election or is too slow for the next.
     pub fn describe_slow_disk(&self) -> Option<String> {
         self.fitness().describe_slow_disk(self.has_leader())

@@ -30,12 +30,12 @@ pub(crate) struct Housekeeping {
 
 impl Housekeeping {
     pub(crate) async fn run(mut self) {
-        let leads = self.leadership.subscribe();
+        let mut leads = self.leadership.subscribe();
         loop {
             self.snapshots.take_if_due().await;
             self.snapshots.purge_log().await;
             self.check_local_disk().await;
-            let term = *leads.borrow();
+            let term = *leads.borrow_and_update();
             self.poll_members(term).await;
             if self.leadership.term().is_some() {
                 self.changer
@@ -45,7 +45,12 @@ impl Housekeeping {
                     .update_own_address(Instant::now() + self.timings.election_max)
                     .await;
             }
-            tokio::time::sleep(self.timings.housekeeping).await;
+
+            // A new leader may have to raise the cluster version before it serves.
+            tokio::select! {
+                () = tokio::time::sleep(self.timings.housekeeping) => {}
+                Ok(()) = leads.changed() => {}
+            }
         }
     }
 
@@ -64,7 +69,7 @@ impl Housekeeping {
     }
 
     /// Polls all members on the leader. On a follower, clears the results of earlier polls.
-    async fn poll_members(&self, term: Option<u64>) {
+    async fn poll_members(&mut self, term: Option<u64>) {
         let reports = if term.is_some() {
             self.poller.poll_all().await
         } else {

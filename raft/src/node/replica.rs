@@ -77,6 +77,8 @@ pub(crate) struct Replica {
     pub(crate) phase: watch::Sender<Phase>,
     /// The term in which this replica leads; see [`Leadership`](crate::election::Leadership).
     pub(crate) leader_term: watch::Sender<Option<u64>>,
+    /// The term in which it also serves.
+    pub(crate) serving_term: watch::Sender<Option<u64>>,
     pub(crate) lifecycle: Lifecycle,
     /// The cluster that this replica belongs to. Held while it joins one.
     pub(crate) cluster_record: tokio::sync::Mutex<Option<ClusterRecord>>,
@@ -179,6 +181,7 @@ impl Replica {
                 why: "starting".to_owned(),
             }),
             leader_term: watch::Sender::new(None),
+            serving_term: watch::Sender::new(None),
             cluster_record: tokio::sync::Mutex::new(group.clone()),
             machine: Mutex::new(Some(machine)),
             running: OnceLock::new(),

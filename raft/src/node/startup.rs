@@ -10,6 +10,7 @@ use crate::divergence::{DivergenceDetector, FileCheck, RowComparer};
 use crate::election::{Leadership, PreVote, Voter, probes, send_keep_alives};
 use crate::error::Error;
 use crate::membership::cluster_version::VersionUpgrader;
+use crate::membership::floor::FloorCheck;
 use crate::membership::poller::MemberPoller;
 use crate::membership::{
     ChangeRouter, LeadershipTransfer, MemberChanger, RemovalCheck, Resignation, SupersededCheck,
@@ -99,7 +100,8 @@ impl Startup<'_> {
             raft.clone(),
             lease,
             times,
-            replica.leader_term.clone(),
+            [replica.leader_term.clone(), replica.serving_term.clone()],
+            replica.applied.clone(),
         ));
         Startup {
             replica,
@@ -138,7 +140,6 @@ impl Startup<'_> {
         let housekeeping = self.build_housekeeping(&proposer, &changer, &comparison);
 
         let tasks = &replica.tasks;
-        let applied = replica.applied.clone();
         let heartbeat = replica.config.timings.heartbeat;
         let unsynced = replica.log.unsynced();
         let lifecycle = replica.lifecycle.clone();
@@ -150,7 +151,7 @@ impl Startup<'_> {
         tasks.spawn(
             leadership
                 .clone()
-                .track_term(applied, heartbeat, replica.lifecycle.clone()),
+                .track_term(heartbeat, replica.lifecycle.clone()),
         );
         tasks.spawn(pre_vote.clone().run_election_timer());
         tasks.spawn(housekeeping.run());
@@ -475,6 +476,9 @@ impl Startup<'_> {
             window: replica.rollback_window.clone(),
             bootstrap_version: read_bootstrap_version(&replica.config.data_dir),
             initial_order: replica.config.allocation_order,
+            initial_settings: replica.config.initial_settings.clone(),
+            leadership: self.leadership.clone(),
+            floor: FloorCheck::default(),
         };
         Housekeeping {
             snapshots: self.build_snapshot_schedule(),

@@ -66,8 +66,8 @@ impl Proposer {
             .await
     }
 
-    /// As `propose_as_leader`, for the entry that raises the cluster version to `version`. All
-    /// members have said that they support it, so the entry may contain its commands.
+    /// As `propose_as_leader`, for the entry that raises the cluster version to `version`. The
+    /// entry may contain commands of that version.
     pub(crate) async fn propose_upgrade(
         &self,
         version: Rules,
@@ -75,6 +75,12 @@ impl Proposer {
         deadline: Instant,
     ) -> Result<Proposed, ProposeError> {
         let bytes = self.encode_within_limits(&commands)?.len();
+        self.check_leadership()?;
+        // Below the floor, not even the releases that would free some space are served.
+        if self.leadership.check_floor().is_ok() {
+            self.watermark.check_space_for(&commands)?;
+        }
+
         self.propose_at_version(version, Arc::new(commands), bytes, deadline)
             .await
     }
@@ -86,9 +92,27 @@ impl Proposer {
         bytes: usize,
         deadline: Instant,
     ) -> Result<Proposed, ProposeError> {
+        self.check_leadership()?;
+        self.leadership
+            .check_floor()
+            .map_err(|why| ProposeError::NotReady { why })?;
+        self.watermark.check_space_for(&commands)?;
+
         let version = self.applied.borrow().rules;
         self.propose_at_version(version, commands, bytes, deadline)
             .await
+    }
+
+    fn check_leadership(&self) -> Result<(), ProposeError> {
+        if self.lifecycle.is_stopping() {
+            return Err(ProposeError::Stopping);
+        }
+        if self.leadership.term().is_none() || self.leadership.is_transferring() {
+            return Err(ProposeError::NotLeader {
+                leader: self.members.remote_leader().map(|(node, _)| node),
+            });
+        }
+        Ok(())
     }
 
     /// Rejects the commands that are newer than `version`, and proposes the others.
@@ -99,15 +123,6 @@ impl Proposer {
         bytes: usize,
         deadline: Instant,
     ) -> Result<Proposed, ProposeError> {
-        if self.lifecycle.is_stopping() {
-            return Err(ProposeError::Stopping);
-        }
-        if self.leadership.term().is_none() || self.leadership.is_transferring() {
-            return Err(ProposeError::NotLeader {
-                leader: self.members.remote_leader().map(|(node, _)| node),
-            });
-        }
-        self.watermark.check_space_for(&commands)?;
         let gated = GatedCommands::new(&commands, version);
         let mut proposed = self
             .group_commit
@@ -165,6 +180,10 @@ impl Proposer {
                         continue;
                     };
                     leader
+                }
+                Err(ProposeError::NotReady { why }) => {
+                    self.wait_before_retry(retry_deadline, &why).await?;
+                    continue;
                 }
                 done => return done,
             };

@@ -144,6 +144,10 @@ impl ReadIndexRounds {
         if self.leadership.is_transferring() {
             return Err(RoundError::Transferring);
         }
+        self.leadership
+            .check_floor()
+            .map_err(|why| RoundError::Refused { why })?;
+
         let (index, _) = self
             .raft
             .get_read_log_id()

@@ -20,7 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// The maximum interval between two checks of the clock, because the wall clock may be stepped.
 const POLL_INTERVAL_MAX: Duration = Duration::from_mins(1);
 
-/// Proposes empty entries while this replica leads, whenever something in the ledger is due.
+/// Proposes empty entries while this replica serves, whenever something in the ledger is due.
 pub(crate) struct Timers {
     pub(crate) store: Arc<Store>,
     pub(crate) applied: watch::Receiver<Applied>,
@@ -32,7 +32,7 @@ pub(crate) struct Timers {
 
 impl Timers {
     pub(crate) async fn run(mut self) {
-        let mut term = self.leadership.subscribe();
+        let mut term = self.leadership.subscribe_to_serving();
         // The term and the time of the last proposal that only the wall clock had called for.
         let mut last_clock_check: Option<(Option<u64>, Instant)> = None;
         loop {

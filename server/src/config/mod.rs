@@ -14,6 +14,7 @@ use holdfast_api::tls::KeyPairFiles;
 use holdfast_bridge::session::Options;
 use holdfast_k8s_translate::duration;
 use holdfast_raft::{EphemeralStorage, NodeConfig};
+use holdfast_statemachine::command::PutSettings;
 use holdfast_statemachine::row::{AllocationOrder, Policy};
 use holdfast_statemachine::session::Liveness;
 
@@ -31,15 +32,6 @@ const DEFAULT_LISTEN: &str = "127.0.0.1:7601";
 const COMMAND_BYTES_MIN: u64 = 1 << 10;
 const DEFAULT_REPLICA_ORGANIZATION: &str = "holdfast:replicas";
 
-/// Initial ledger settings, applied when the Raft cluster is bootstrapped.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Seed {
-    /// Placement policy for egress IPs.
-    pub policy: Option<Policy>,
-    /// Maximum egress IPs on a Node without a capacity annotation.
-    pub default_capacity: Option<u32>,
-}
-
 /// The validated configuration of a replica.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -47,8 +39,6 @@ pub struct Config {
     pub node: NodeConfig,
     /// The gRPC listen address.
     pub listen: HostPort,
-    /// Initial ledger settings.
-    pub seed: Seed,
     /// Log format.
     pub log_format: logging::Format,
     /// Log level or filter directives.
@@ -209,9 +199,10 @@ impl Flags {
         let policy = policy.map_err(|invalid| {
             invalid_option("policy", format!("{:?}", invalid.value), &invalid.allowed)
         })?;
-        let seed = Seed {
+        node.initial_settings = PutSettings {
             policy,
             default_capacity: self.default_capacity,
+            ..PutSettings::default()
         };
 
         let log_format = self.log_format.unwrap_or_default();
@@ -240,7 +231,6 @@ impl Flags {
         Ok(Config {
             node,
             listen,
-            seed,
             log_format,
             log_level,
             kubernetes,
@@ -770,7 +760,7 @@ mod tests {
             (7, 250)
         );
         assert_eq!(
-            (config.seed.policy, config.listen.as_str()),
+            (config.node.initial_settings.policy, config.listen.as_str()),
             (Some(Policy::Spread), DEFAULT_LISTEN)
         );
         assert_eq!(

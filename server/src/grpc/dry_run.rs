@@ -151,10 +151,7 @@ impl Session {
         mut request: v1::ExtendedProposeRequest,
     ) -> Result<DryRun, Status> {
         proposal::fill_pool_kinds(run.ledger(), &mut request);
-        let commands = proposal::fit_to_cluster_version(
-            run.ledger(),
-            proposal::parse_commands(request).map_err(status::invalid)?,
-        );
+        let commands = proposal::parse_commands(request).map_err(status::invalid)?;
         let new = proposal::admit_commands(run.ledger(), &commands, self.bridged)?;
         let proposed = commands.clone();
         let (mut run, applied) = run_blocking(run, move |run| run.propose(proposed)).await?;

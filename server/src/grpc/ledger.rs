@@ -92,19 +92,7 @@ impl<R: Replica> LedgerService<R> {
         {
             proposal::await_earlier_work(&self.replica, deadline).await;
         }
-        if commands.iter().any(|command| {
-            matches!(
-                command.action,
-                Action::PutPool(_)
-                    | Action::Extended(_)
-                    | Action::Float(_)
-                    | Action::PutAllocationOrder(_)
-            )
-        }) {
-            self.replica.first_version(deadline).await;
-        }
 
-        let commands = store.read(|ledger| proposal::fit_to_cluster_version(ledger, commands));
         // This replica may lag: it then reports an object as created that was there before.
         let new = store.read(|ledger| proposal::admit_commands(ledger, &commands, self.bridged))?;
         if commands.iter().any(|command| {
@@ -166,7 +154,6 @@ impl<R: Replica> LedgerService<R> {
             .dry_runs
             .acquire_permit(request_deadline(metadata))
             .await?;
-        self.replica.first_version(request_deadline(metadata)).await;
         let header = self.await_read_header(metadata, false).await?;
         Ok(Response::new(Box::pin(dry_run::serve(
             &self.replica,
@@ -434,13 +421,6 @@ impl<R: Replica> Service for LedgerService<R> {
         request: Request<v1::GetSettingsRequest>,
     ) -> RpcResult<v1::GetSettingsResponse> {
         let (metadata, _, request) = request.into_parts();
-        // A new ledger gets its order together with its first version.
-        if !request.read.as_ref().is_some_and(|read| read.stale) {
-            self.replica
-                .first_version(request_deadline(&metadata))
-                .await;
-        }
-
         let (header, (put, order)) = self
             .read_ledger(&metadata, request.read, |ledger| {
                 (

@@ -48,20 +48,6 @@ impl Replica for Node {
         Node::read_index(self, deadline).await
     }
 
-    async fn first_version(&self, deadline: Instant) {
-        // The leader polls the members twice a second. One that is down or older holds the version
-        // back.
-        let wait =
-            Duration::from_secs(2).min(deadline.saturating_duration_since(Instant::now()) / 2);
-        // Raising the version is a new cluster's first change.
-        tokio::time::timeout(
-            wait,
-            Node::subscribe(self).wait_for(|revision| *revision > 0),
-        )
-        .await
-        .ok();
-    }
-
     fn staleness(&self) -> Option<Duration> {
         Node::staleness(self)
     }
@@ -105,6 +91,7 @@ impl Replica for Node {
     fn list_obstacles(&self) -> Vec<String> {
         let mut obstacles = self.describe_unreachable_peers();
         obstacles.extend(self.describe_slow_disk());
+        obstacles.extend(self.describe_refusal_to_serve());
         obstacles
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use holdfast_api::v1;
 use holdfast_statemachine::session::is_long_lease_name;
 use holdfast_statemachine::{
-    Action, Command, Ledger, Name, Outcome, PoolId, PoolKind, Rejection, Source, rules,
+    Action, Command, Ledger, Name, Outcome, PoolId, PoolKind, Rejection, Source,
 };
 use tonic::Status;
 
@@ -28,18 +28,6 @@ pub fn fill_pool_kinds(ledger: &Ledger, request: &mut v1::ExtendedProposeRequest
             grant.kind = infer_pool_kind(ledger, &grant.pools).to_message();
         }
     }
-}
-
-/// Adapts commands to the ledger's cluster version.
-pub fn fit_to_cluster_version(ledger: &Ledger, commands: Vec<Command>) -> Vec<Command> {
-    let version = ledger.tables().clock().rules;
-    commands
-        .into_iter()
-        .map(|command| Command {
-            action: rules::fitted(command.action, version),
-            ..command
-        })
-        .collect()
 }
 
 /// Rejects allocations before the import has begun. Returns for each command whether it declares a

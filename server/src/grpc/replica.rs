@@ -24,12 +24,6 @@ pub trait Replica: Clone + Send + Sync + 'static {
     /// Waits until the ledger here shows every write that was acknowledged before the call.
     fn read_index(&self, deadline: Instant) -> impl Future<Output = Result<(), ReadError>> + Send;
 
-    /// Gives a new cluster a moment to leave version 1, so that its first objects get the rules of
-    /// this release.
-    fn first_version(&self, _deadline: Instant) -> impl Future<Output = ()> + Send {
-        std::future::ready(())
-    }
-
     /// How stale a read without [`read_index`](Replica::read_index) may be, if that is known.
     fn staleness(&self) -> Option<Duration>;
 

@@ -62,7 +62,8 @@ impl Ledger {
             .map_or(Mode::Standalone, |row| row.mode)
     }
 
-    pub(super) fn is_antrea_mode(&self) -> bool {
+    /// Whether Antrea's agents allocate too. No address is then set aside, remembered or floating.
+    pub fn is_antrea_mode(&self) -> bool {
         self.mode() == Mode::Antrea
     }
 

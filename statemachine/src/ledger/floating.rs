@@ -37,11 +37,6 @@ fn check_float(float: &Float) -> Result<(), Rejection> {
 }
 
 impl Ledger {
-    /// Whether the cluster version and the mode allow floating IPs.
-    pub fn supports_floating_ips(&self) -> bool {
-        self.remembers_owners()
-    }
-
     /// Whether tenants may take a pool's IPs as floating IPs.
     pub fn is_floating_pool(&self, pool: &PoolId) -> bool {
         self.tables()

@@ -14,7 +14,7 @@ use crate::{Event, Family, Name, PoolId, PoolKind, Rejection, Source, rules};
 
 impl Ledger {
     /// Whether the ledger stores which floating IPs each Pod has, so that they never change.
-    pub fn pins_floating_ips(&self) -> bool {
+    pub(crate) fn pins_floating_ips(&self) -> bool {
         rules::pins_floating_ips(self.now.rules)
     }
 

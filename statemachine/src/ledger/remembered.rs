@@ -11,7 +11,7 @@ use crate::{Event, Outcome, PoolId, rules};
 
 impl Ledger {
     /// Whether the ledger remembers addresses and stores the reasons for setting them aside.
-    pub fn remembers_owners(&self) -> bool {
+    pub(crate) fn remembers_owners(&self) -> bool {
         rules::remembers_owners(self.tables().clock().rules) && !self.is_antrea_mode()
     }
 

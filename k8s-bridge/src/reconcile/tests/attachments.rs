@@ -12,7 +12,7 @@ use holdfast_k8s_translate::annotations::IMPORT;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::adopt::{Adopt, Mode};
 use holdfast_statemachine::attachment::{AttachmentId, Detach};
-use holdfast_statemachine::command::{Fence, RaiseRules};
+use holdfast_statemachine::command::Fence;
 use serde_json::{Value, json};
 use tokio::time::{advance, timeout};
 
@@ -239,14 +239,6 @@ async fn a_pod_is_warned_that_keeps_the_address_of_a_node() {
     let node = fixture
         .show::<Nodes>(&json!({"metadata": {"name": "m", "uid": "node-2"}, "status": status}));
     fixture.reconcile(&node).await;
-    assert!(
-        fixture.reconciler.feedback.refusal(&node).is_none(),
-        "cluster version 1 takes it without addresses"
-    );
-    fixture
-        .ledger
-        .apply(vec![Action::RaiseRules(RaiseRules { to: 2 })]);
-    fixture.reconcile(&node).await;
     let (_, event) = fixture.events.repetitions.try_recv().expect("an Event");
     assert_eq!(
         (event.regarding, event.reason),
@@ -262,17 +254,13 @@ async fn a_pod_is_warned_that_keeps_the_address_of_a_node() {
     assert_eq!(fixture.held(), 1);
 }
 
-/// At cluster version 2, with the import annotation on the pool.
+/// With the import annotation on the pool.
 fn importing() -> Fixture {
     let fixture = Fixture::new();
     let begin = Action::Adopt(Adopt::Begin {
         mode: Mode::Standalone,
     });
-    for action in [
-        begin,
-        Action::Adopt(Adopt::End),
-        Action::RaiseRules(RaiseRules { to: 2 }),
-    ] {
+    for action in [begin, Action::Adopt(Adopt::End)] {
         fixture.ledger.apply(vec![action]);
     }
     let ranges = json!([{"start": "10.0.0.10", "end": "10.0.0.99"}]);
@@ -322,9 +310,6 @@ async fn a_pod_cannot_import_a_whole_pool_by_editing_its_network_status() {
 async fn a_network_status_counts_only_for_an_interface_that_another_ipam_has_set_up() {
     for (has_started, is_attached) in [(false, false), (true, true), (true, false)] {
         let fixture = Fixture::new();
-        fixture
-            .ledger
-            .apply(vec![Action::RaiseRules(RaiseRules { to: 2 })]);
         let config = json!({"type": "macvlan", "ipam": {"type": "holdfast-ipam", "pools": ["p"]}})
             .to_string();
         fixture.show::<Networks>(

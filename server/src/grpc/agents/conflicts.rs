@@ -3,7 +3,7 @@
 use holdfast_statemachine::address_user::{AddressUser, Withhold};
 use holdfast_statemachine::attachment::{Attach, Decline, Detach};
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::{Action, Family, Ledger, Name, Rejection, address, rules};
+use holdfast_statemachine::{Action, Family, Ledger, Name, Rejection, address};
 
 /// Six pairs of hexadecimal digits. The text ends up in Events and on terminals.
 fn is_mac(text: &str) -> bool {
@@ -23,9 +23,6 @@ pub fn build_decline_actions<'a>(
     detaches: &[Action],
     conflicts: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> Vec<Action> {
-    if !rules::avoids_conflicts(ledger.tables().clock().rules) {
-        return Vec::new();
-    }
     let decline = |(address, mac): (&String, &String)| {
         let address = address::parse(address).ok().filter(|_| is_mac(mac))?;
         let ends = |id| {

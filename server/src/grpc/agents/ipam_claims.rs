@@ -8,7 +8,7 @@ use holdfast_k8s_objects::launcher::Launcher;
 use holdfast_statemachine::address_user::UserKind;
 use holdfast_statemachine::attachment::{Attach, AttachClaim};
 use holdfast_statemachine::command::{Kubelet, StatefulSetId};
-use holdfast_statemachine::{Action, Ledger, Name, rules};
+use holdfast_statemachine::{Action, Ledger, Name};
 
 /// The interface of the Pod network, whose IP a guest does not see under KubeVirt's masquerade
 /// binding.
@@ -24,19 +24,15 @@ pub struct VmInterface {
 }
 
 impl VmInterface {
-    /// `None` if the Pod gets an IP of its own: without a claim, below cluster version 3, or if it
-    /// already runs with another than its claim's.
+    /// `None` if the Pod gets an IP of its own: without a claim, or if it already runs with another
+    /// than its claim's.
     pub fn build_action(
         &self,
         ledger: &Ledger,
         pods: &PodView,
         attach: &Attach,
     ) -> Result<Option<Action>, Unserved> {
-        let Some(claim) = self
-            .claim
-            .as_ref()
-            .filter(|_| rules::supports_ipam_claims(ledger.tables().clock().rules))
-        else {
+        let Some(claim) = &self.claim else {
             return self.check_not_migrating(pods, attach).map(|()| None);
         };
         let held = ledger.claim_addresses(&StatefulSetId::for_claim(&attach.pod.namespace, claim));

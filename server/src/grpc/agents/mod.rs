@@ -23,9 +23,7 @@ use holdfast_raft::Node;
 use holdfast_statemachine::attachment::{Attach, DeleteAgent, Detach, PutAgent};
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, SetAside, SetAsideReason};
-use holdfast_statemachine::{
-    Action, Command, Ledger, Mode, Name, Rejection, Source, Waiting, rules,
-};
+use holdfast_statemachine::{Action, Command, Ledger, Mode, Name, Rejection, Source, Waiting};
 use tokio::time::timeout_at;
 use tonic::{Request, Response, Status};
 use tracing::{Instrument, Span, debug, debug_span, info};
@@ -92,10 +90,7 @@ impl PodFacts {
         pods: &PodView,
         attach: &Attach,
     ) -> Result<Action, Unserved> {
-        let identity = self
-            .identity
-            .clone()
-            .filter(|_| rules::returns_addresses(ledger.tables().clock().rules));
+        let identity = self.identity.clone();
         Ok(
             match (self.vm.build_action(ledger, pods, attach)?, identity) {
                 (Some(claimed), _) => claimed,
@@ -520,9 +515,7 @@ impl AgentService {
         if !facts.preferences.is_empty() && !in_use {
             debug!("setting the Pod's recorded IPs aside");
             let action = Action::SetAsideFor(SetAsideReason::Record, facts.preferences.clone());
-            let version = self.node.read(|ledger| ledger.tables().clock().rules);
-            self.propose_actions(call, [rules::fitted(action, version)])
-                .await?;
+            self.propose_actions(call, [action]).await?;
         }
 
         let pod = &attach.pod;

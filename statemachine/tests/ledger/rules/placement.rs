@@ -3,7 +3,7 @@
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::{Extended, PutNode, PutSettings, Rebalance};
 use holdfast_statemachine::row::Policy;
-use holdfast_statemachine::{Action, Event, rules};
+use holdfast_statemachine::{Action, Event};
 
 use crate::fixture::{
     Fixture, asked_of, chosen_from, external, ip, on_both, pool, put_egress, put_node, raise_rules,
@@ -378,10 +378,6 @@ fn siblings_in_different_zones<M: Machine>() {
                 .expect_err("version 1 knows no zones")
                 .code(),
             "NotYet"
-        );
-        assert_eq!(
-            [1, 2].map(|version| rules::fitted(zonal(0), version)),
-            [Action::PutEgress(plain(0)), zonal(0)]
         );
         fixture.act(raise_rules(2));
         for i in 0..8 {

@@ -284,8 +284,7 @@ impl World {
     }
 
     fn start_empty_ledger(&mut self, version: u32) {
-        let ledger = InMemory::with_cluster_id(&self.name_next_cluster());
-        ledger.apply(vec![Action::RaiseRules(RaiseRules { to: version })]);
+        let ledger = InMemory::at_version(&self.name_next_cluster(), version);
         self.start_ledger(ledger);
     }
 

@@ -13,7 +13,7 @@ use holdfast_k8s_translate::annotations::POOLS;
 use holdfast_statemachine::attachment::{Attach, AttachClaim, AttachmentId, Detach, PutAgent};
 use holdfast_statemachine::row::PodRef;
 use holdfast_statemachine::set_aside::{AttachRetained, SetAsideReason};
-use holdfast_statemachine::{Action, Command, Family, Name, Source, rules};
+use holdfast_statemachine::{Action, Command, Family, Name, Source};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -408,10 +408,7 @@ impl Cluster {
             namespace_labels: request.namespace_labels,
         };
 
-        let identity = resolved.identity.filter(|_| {
-            self.ledger
-                .read(|it| rules::returns_addresses(it.tables().clock().rules))
-        });
+        let identity = resolved.identity;
         let action = match (request.claims.into_iter().next(), identity) {
             (Some(reference), _) => {
                 let uid = self

@@ -7,7 +7,6 @@ use holdfast_k8s_translate::annotations::{
     STRICT, WHEN_DELETED,
 };
 use holdfast_statemachine::Action;
-use holdfast_statemachine::command::RaiseRules;
 use holdfast_statemachine::row::AllocationOrder;
 use serde_json::{Value, json};
 
@@ -232,22 +231,6 @@ async fn a_closed_pool_gives_no_floating_ip_and_says_why() {
         expect_warning(&cluster, "b", words);
         expect_warning(&cluster, "bare", words);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn floating_ips_begin_when_the_rollback_window_ends() {
-    let ledger = InMemory::new();
-    ledger.apply(vec![Action::RaiseRules(RaiseRules { to: 4 })]);
-    let mut cluster = start_cluster(ledger, vec![build_pool(), build_set("a", 1)]).await;
-    assert!(read_ips(&cluster).is_empty());
-    assert_eq!(cluster.list("Pod")[0]["status"]["podIP"], "10.1.0.10");
-    expect_warning(&cluster, "a", "ends the rollback window");
-
-    cluster
-        .ledger
-        .apply(vec![Action::RaiseRules(RaiseRules { to: 5 })]);
-    cluster.run_for(8).await;
-    assert_eq!(read_ips(&cluster)["a-0"], "10.3.0.10");
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@
 //! those that support a higher one.
 //!
 //! - A changed rule is a branch at the place where it applies. The condition is a function of this
-//!   module, named after the change.
+//!   module, named after the change. It moves to `replay` once [`FLOOR`] has reached its version.
 //! - A command declares its version in [`Action::rules`], and is rejected below it.
 //! - A row layout declares its version in `layouts`, and any other format in
 //!   [`codec::Kind::versions`](crate::codec::Kind::versions).
@@ -14,6 +14,10 @@
 //! `raft/FORMATS.md` describes how to add a version, and `docs/operations/upgrade.md` how a cluster
 //! moves to it.
 
+mod replay;
+
+pub(crate) use self::replay::*;
+pub use self::replay::{empty_entry_takes_any_time, notes_time_in_doubt};
 pub use crate::Rules;
 use crate::address_user::UserKind;
 use crate::adopt::Adopt;
@@ -33,124 +37,6 @@ pub const FLOOR: Rules = 6;
 #[cfg(feature = "next-rules")]
 pub fn last_pool_first(in_force: Rules) -> bool {
     in_force >= 7
-}
-
-/// From cluster version 6 on, every leader knows that the lease of a floating IP may outlast that of
-/// its Node's egress IPs: `egress/FENCING.md`.
-pub fn leases_floating_ips_longer(in_force: Rules) -> bool {
-    in_force >= 6
-}
-
-/// From cluster version 6 on, the ledger stores which floating IPs each Pod has, and allocates them
-/// from pools that select its Node: R29.10 to R29.15.
-pub(crate) fn pins_floating_ips(in_force: Rules) -> bool {
-    in_force >= 6
-}
-
-/// From cluster version 6 on, the row of a Pod with floating IPs has its Namespace's labels: R29.6.
-pub(crate) fn stores_floating_labels(in_force: Rules) -> bool {
-    in_force >= 6
-}
-
-/// From cluster version 6 on, a floating pool inherits the addresses of a deleted pool: R29.16.
-pub(crate) fn inherits_deleted_pools(in_force: Rules) -> bool {
-    in_force >= 6
-}
-
-/// From cluster version 6 on, a pool can declare its peer source: R29.21.
-pub fn stores_peer_source(in_force: Rules) -> bool {
-    in_force >= 6
-}
-
-/// From cluster version 5 on, the ledger knows whose a free address was, why it is set aside, and
-/// whether its owner has used it: `spec/28-allocation-order.md`, R27.16, R25.18.
-pub fn remembers_owners(in_force: Rules) -> bool {
-    in_force >= 5
-}
-
-/// From cluster version 4 on, an owner gets back the addresses that are set aside for it:
-/// `spec/27-returning-owners.md`.
-pub fn returns_addresses(in_force: Rules) -> bool {
-    in_force >= 4
-}
-
-/// From cluster version 3 on, only a Pod's own attachment takes the place of its record as a lost
-/// Pod: R19.14.
-pub fn keeps_pod_lost_until_own_attach(in_force: Rules) -> bool {
-    in_force >= 3
-}
-
-/// From cluster version 3 on, the agent and the attachments of a Node outlast its deletion: R21.24.
-pub fn keeps_agents_of_deleted_nodes(in_force: Rules) -> bool {
-    in_force >= 3
-}
-
-/// From cluster version 3 on, a zonal Egress prefers a free zone to a Node without a zone: R11.45.
-pub fn prefers_zoned_nodes(in_force: Rules) -> bool {
-    in_force >= 3
-}
-
-/// From cluster version 3 on, Pods can use the addresses of an IPAMClaim: R26.3.
-pub fn supports_ipam_claims(in_force: Rules) -> bool {
-    in_force >= 3
-}
-
-/// From cluster version 3 on, no leader mistakes the Egress of a Cilium policy for that of a
-/// deleted object.
-pub fn supports_cilium_policies(in_force: Rules) -> bool {
-    in_force >= 3
-}
-
-/// From version 2 on, a StatefulSet has a reservation for each network, and its ordinals take over
-/// the addresses that their first Pods have: R24.1 to R24.8.
-pub fn reserves_by_network(in_force: Rules) -> bool {
-    in_force >= 2
-}
-
-/// Since cluster version 2, the addresses of a subnet and of Nodes are withheld, and what a Pod
-/// runs with counts: `spec/25-conflicts.md`.
-pub fn avoids_conflicts(in_force: Rules) -> bool {
-    in_force >= 2
-}
-
-/// From cluster version 2 on, an Egress can be zonal: R11.44.
-pub fn knows_zones(in_force: Rules) -> bool {
-    in_force >= 2
-}
-
-/// Adapts an action to a cluster version. Every Node has addresses, so below cluster version 2 it
-/// is declared without them, and a zonal Egress works wherever its addresses are. A pool keeps its
-/// exclusions and is refused, because somebody asked for them. A `SetAside` loses its reason below
-/// cluster version 5.
-pub fn fitted(action: Action, in_force: Rules) -> Action {
-    match action {
-        Action::Extended(Extended::Node { put, .. }) if !avoids_conflicts(in_force) => {
-            Action::PutNode(put)
-        }
-        Action::Extended(Extended::ZonalEgress(put)) if !knows_zones(in_force) => {
-            Action::PutEgress(put)
-        }
-        Action::SetAsideFor(_, items) if !remembers_owners(in_force) => Action::SetAside(items),
-        action => action,
-    }
-}
-
-/// From cluster version 2 on, an entry without commands moves the ledger's time by any amount:
-/// R1.7.
-pub fn empty_entry_takes_any_time(in_force: Rules) -> bool {
-    in_force >= 2
-}
-
-/// From cluster version 6 on, a period that began while the time lagged keeps its length: R1.17 to
-/// R1.20.
-pub fn notes_time_in_doubt(in_force: Rules) -> bool {
-    in_force >= 6
-}
-
-/// From cluster version 2 on, the audit trail takes over the changes that the feed drops for their
-/// number.
-pub fn keeps_audit_trail(in_force: Rules) -> bool {
-    in_force >= 2
 }
 
 /// Rejects a command that needs a cluster version above the active one.
