@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_statemachine::Revision;
-use holdfast_statemachine::rules::{NEWEST, Rules};
+use holdfast_statemachine::rules::{FLOOR, NEWEST, Rules};
 
 use crate::types::{ClusterId, NodeId};
 
@@ -139,8 +139,11 @@ pub struct Build {
 
 impl Build {
     pub(crate) fn current() -> Build {
+        // No release below the floor is built for the system tests.
+        let seems_old = cfg!(debug_assertions) && std::env::var_os("FAILPOINT_OLD_BUILD").is_some();
+
         Build {
-            rules: NEWEST,
+            rules: if seems_old { FLOOR - 1 } else { NEWEST },
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }
     }

@@ -126,3 +126,16 @@ So the worst moment is when it stops the highest ready replica. If `replicas` ri
   {{- end }}
 {{- end }}
 {{- end }}
+
+{{- /*
+Fails if a rollout would mix this release with one before the last. Only a release's own tag shows that.
+Argument: a live StatefulSet or DaemonSet, which may be empty.
+*/ -}}
+{{- define "holdfast.refuseSkippedRelease" }}
+{{- $pods := add (dig "spec" "replicas" 0 .) (dig "status" "replicas" 0 .) (dig "status" "currentNumberScheduled" 0 .) (dig "status" "numberMisscheduled" 0 .) }}
+{{- range dig "spec" "template" "spec" "containers" (list) . }}
+  {{- if and $pods (has .name (list "holdfast" "agent")) (regexMatch ":v?0[.][1-6][.]0(@|$)" .image) }}
+    {{- fail (printf "the %s %s runs %s, but a rolling upgrade needs 0.7.0: upgrade through 0.7.0, or stop all replicas and agents and start this release on the same data. See docs/operations/upgrade.md#from-an-older-release" $.kind $.metadata.name .image) }}
+  {{- end }}
+{{- end }}
+{{- end }}

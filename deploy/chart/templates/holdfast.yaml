@@ -10,6 +10,8 @@ A test checks that Helm and kustomize render the same objects.
 {{- if regexMatch ":v?0[.][1-7][.]0(@|$)" $image }}
   {{- fail (printf "image is %s, but this chart needs a build of %s under a new tag: set image, or use --reset-then-reuse-values instead of --reuse-values" $image .Chart.AppVersion) }}
 {{- end }}
+{{- include "holdfast.refuseSkippedRelease" $live }}
+{{- include "holdfast.refuseSkippedRelease" (lookup "apps/v1" "DaemonSet" $namespace "holdfast-agent") }}
 {{- /* Helm removes a value that is set to null. */ -}}
 {{- range $key := list "storage" "options" "pod" "jobs" "agent" }}{{ $_ := set $values $key (default (dict) (get $values $key)) }}{{ end }}
 {{- range $key := list "options" "pod" "updateStrategy" }}{{ $_ := set $values.agent $key (default (dict) (get $values.agent $key)) }}{{ end }}

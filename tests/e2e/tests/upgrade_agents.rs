@@ -13,12 +13,14 @@ use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::{Host, MAIN, MEMORY, NODES, PARTNER, SELECTED};
 use holdfast_e2e::lab::objects::POOLS;
 use holdfast_e2e::lab::pool::{ConnectionPool, churn_connections, listen};
+use holdfast_e2e::lab::recording::Recording;
 use holdfast_e2e::lab::route::expect_sources;
 use holdfast_e2e::lab::wait::until;
 use holdfast_e2e::lab::{LEASE, Lab};
 use holdfast_e2e::lan::{self, Case, Suite};
 use holdfast_e2e::tools::last_release::{self, CLUSTER_VERSION};
 use holdfast_test_support::{binary, command, run};
+use serde_json::Value;
 
 /// Without this, a new Raft cluster waits for the Lease of the previous one to expire.
 const FREE_LEASE: [&str; 4] = [
@@ -36,6 +38,7 @@ fn main() -> ExitCode {
         case!(the_last_release_works_in_every_mix),
         case!(floating_ips_lose_no_packet_in_any_mix),
         case!(this_cli_shows_the_floating_ips_of_the_last_release),
+        case!(the_last_release_with_an_older_hold_is_upgraded_and_rolled_back),
     ];
     let ipam: &[Case<Runtime>] = &[case!(async pods_of_the_last_release_keep_their_addresses)];
 
@@ -253,6 +256,42 @@ fn this_cli_shows_the_floating_ips_of_the_last_release(lab: &mut Lab) {
     lab.objects.confine(&POOLS, Some("node1"));
     expect_reason(lab, "nodeSelector");
     expect_state(lab, "NotHosted");
+}
+
+/// The last release runs on the data of 0.5.0, which is held at version 5.
+fn the_last_release_with_an_older_hold_is_upgraded_and_rolled_back(lab: &mut Lab) {
+    Recording::of_commit("35af071").load(lab);
+    lab.replicas.group.binary = last_release::binary();
+    for node in NODES {
+        lab.agent(node).binary = last_release::binary();
+    }
+    lab.revive();
+    expect_sources(&SELECTED, MAIN);
+    expect_working(lab, POD);
+    lab.expect_witnesses(&NODES);
+
+    let expect_version = |lab: &Lab, version: u32| {
+        let list = || lab.replicas.items("status");
+        until(&format!("all are at version {version}"), list, |all| {
+            all.iter()
+                .all(|replica| replica["rules"]["inForce"] == version)
+        });
+        let settings = lab.replicas.holdfast("settings get -o json");
+        let settings: Value = serde_json::from_str(&settings).expect("JSON");
+        assert_eq!(settings["settings"]["rulesHold"], version);
+    };
+    expect_version(lab, 5);
+
+    let flows = [Flows::to_partner(&SELECTED), start_flows(POD)];
+    for build in [binary(), last_release::binary()] {
+        replace_replicas(lab, &build);
+        for node in NODES {
+            replace_agent(lab, node, &build);
+        }
+        expect_version(lab, 6);
+        flows.iter().for_each(Flows::expect_no_loss);
+        lab.replicas.holdfast("check");
+    }
 }
 
 fn replace_agent(lab: &mut Lab, node: u8, build: &Path) {

@@ -37,6 +37,10 @@ fn main() -> ExitCode {
             "chart-pod-network",
             &[case!(async the_last_release_in_the_pod_network_with_helm_4)],
         ),
+        Suite::new::<Site>(
+            "chart-stopped",
+            &[case!(async everything_is_stopped_and_started_on_the_same_data)],
+        ),
     ])
 }
 
@@ -55,6 +59,22 @@ async fn the_last_release_on_local_storage(site: &Site) {
     let mut terminal = Terminal::new(&site.cluster, ROOT.as_ref());
     terminal.follow(&Page::read("docs/operations/upgrade.md").section("Verify"));
     terminal.finish();
+}
+
+/// An older release needs these commands. The tier `apiserver` runs them over the chart of 0.1.0.
+async fn everything_is_stopped_and_started_on_the_same_data(site: &Site) {
+    site.install(&format!("--set storage.local.enabled=true {NETWORK}"));
+    let pods = site.cluster.example_ips().await;
+    Traffic::start(&site.cluster, &pods, [10, 88, 200, 10].into()).expect_no_loss();
+
+    site.shell(documented("From an older release"));
+    site.shell("kubectl -n holdfast rollout status statefulset,daemonset --timeout 3m");
+    site.expect_versions(VERSION, CLUSTER_VERSION).await;
+
+    site.shell("kubectl scale statefulset/db --replicas=4");
+    site.cluster.running("db-3").await;
+    assert_eq!(site.cluster.example_ips().await, pods);
+    Traffic::start(&site.cluster, &pods, [10, 88, 200, 10].into()).expect_no_loss();
 }
 
 /// The first `bash` block under a heading of the page on upgrades.

@@ -146,7 +146,7 @@ fn a_file_affects_the_tiers_that_use_it() {
         &format!("fleet faults apiserver egress addons kubelet {cnis} upgrade kernel registry");
     let all = &format!("simulation {system}");
     for (file, expected) in [
-        ("statemachine/src/rules.rs", all.as_str()),
+        ("statemachine/src/rules/mod.rs", all.as_str()),
         ("Cargo.lock", all),
         ("fuzz/Cargo.toml", all),
         ("a-new-crate/src/lib.rs", all),
@@ -161,7 +161,7 @@ fn a_file_affects_the_tiers_that_use_it() {
         ("benches/fleet/main.rs", "fleet"),
         ("docs/bgp.md", "egress kubelet"),
         ("docs/operations/systemd.md", "faults"),
-        ("docs/operations/upgrade.md", "upgrade"),
+        ("docs/operations/upgrade.md", "apiserver upgrade"),
         ("docs/egress-gateway.md", "kubelet"),
         ("docs/multi-tenancy.md", "kubelet"),
         ("README.md", "apiserver kubelet"),

@@ -245,15 +245,19 @@ pub fn list_objects(lab: &Lab) -> Map<String, Value> {
     objects
 }
 
+/// The command that starts one replica on its data.
+pub fn serve_without_kubernetes(lab: &Lab, at: usize) -> Command {
+    let mut serve = command();
+    serve.args(["serve", "--plaintext", "--cluster-token=test"]);
+    serve.args(["--log-format=json", "--disk-watermark=0"]);
+    serve.args(["--name", LocalCluster::name(at), "--listen", ENDPOINTS[at]]);
+    serve.arg("--data-dir").arg(lab.replicas.group.data(at));
+    serve
+}
+
 /// Starts the replicas on their data, so that only the ledger decides what they answer.
 pub fn start_without_kubernetes(lab: &Lab) -> Vec<Process> {
-    let start = |at: usize| {
-        let mut serve = command();
-        serve.args(["serve", "--plaintext", "--cluster-token=test"]);
-        serve.args(["--log-format=json", "--disk-watermark=0"]);
-        serve.args(["--name", LocalCluster::name(at), "--listen", ENDPOINTS[at]]);
-        Process::start(serve.arg("--data-dir").arg(lab.replicas.group.data(at)))
-    };
+    let start = |at: usize| Process::start(&mut serve_without_kubernetes(lab, at));
 
     let mut replicas: Vec<Process> = (0..3).map(start).collect();
     for replica in &mut replicas {

@@ -216,10 +216,48 @@ fn an_upgrade_from_the_first_release_upgrades_only_our_outdated_crds(operator: &
         &format!("{UPGRADE} --set image=holdfast:{}", last_release::TAG),
         "but this chart needs",
     );
-    operator.run(&format!("{UPGRADE} --set image=holdfast:next"));
-    let fields = "{..containers[0].image} {..volumeClaimTemplates[0]..storage}";
+    let upgrade = format!("{UPGRADE} --set image=holdfast:next");
+    operator.refuses(
+        &upgrade,
+        "the StatefulSet holdfast runs holdfast:0.1.0, but a rolling upgrade needs 0.7.0: upgrade \
+         through 0.7.0, or stop all replicas and agents and start this release on the same data",
+    );
+
+    // The manual's commands, one at a time.
+    let page = include_str!("../../../../docs/operations/upgrade.md");
+    let block = page
+        .split_once("## From an older release")
+        .expect("a section")
+        .1;
+    let commands = block.lines().filter(|line| line.starts_with("kubectl "));
+    let [stop_agents, stop_replicas, wait, start_agents] = commands.collect::<Vec<_>>()[..] else {
+        panic!("the section has other commands");
+    };
+    // No controller counts the agents here.
+    let count_agents = |count: u8| {
+        operator.run(&format!(
+            "kubectl -n holdfast patch daemonset/holdfast-agent --subresource=status --type=merge \
+                 -p 'status: {{currentNumberScheduled: {count}}}'"
+        ))
+    };
+    count_agents(3);
+    operator.run(&format!(
+        "{stop_replicas}\n{wait}
+         kubectl -n holdfast wait statefulset/holdfast --for=jsonpath={{.status.replicas}}=0"
+    ));
+    operator.refuses(&upgrade, "the DaemonSet holdfast-agent runs holdfast:0.1.0");
+
+    operator.run(stop_agents);
+    count_agents(0);
+    let force = if operator.helm == HELMS[1] {
+        "--force-conflicts"
+    } else {
+        ""
+    };
+    operator.run(&format!("{upgrade} {force}\n{start_agents}"));
+    let fields = "{..containers[0].image} {..volumeClaimTemplates[0]..storage} {.spec.replicas}";
     let set = format!("kubectl -n holdfast get statefulset/holdfast --output=jsonpath='{fields}'");
-    assert_eq!(operator.run(&set), "holdfast:next 2Gi");
+    assert_eq!(operator.run(&set), "holdfast:next 2Gi 3");
     assert_eq!(operator.run(CRDS), before);
 
     // Both CRDs lose a column, and that of IPPools becomes Antrea's.

@@ -242,6 +242,7 @@ const SCOPES: &[Case<Lab>] = &[
 
 const STORED: &[Case<Lab>] = &[
     case!(stored::three_replicas_of_each_release_agree_and_answer_as_it_did),
+    case!(stored::a_member_below_the_floor_stops_all_service_until_it_is_gone),
     case!(stored::installs_of_0_2_0_and_0_6_0_start_on_their_data),
     case!(stored::installs_of_the_other_releases_start_on_their_data),
     case!(stored::the_objects_of_each_release_rebuild_a_lost_ledger),

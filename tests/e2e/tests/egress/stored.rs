@@ -6,15 +6,17 @@ use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::floating::expect_working;
 use holdfast_e2e::lab::host::{MAIN, SELECTED, ip};
 use holdfast_e2e::lab::recording::{
-    FLOATING_POD, IPAM_NODE, Recording, add_sandbox, ask, list_objects, start_without_kubernetes,
+    FLOATING_POD, IPAM_NODE, Recording, add_sandbox, ask, list_objects, serve_without_kubernetes,
+    start_without_kubernetes,
 };
 use holdfast_e2e::lab::route::expect_sources;
 use holdfast_e2e::lab::wait::until;
-use holdfast_test_support::assert_same_answer;
+use holdfast_test_support::{Process, assert_same_answer};
 use serde_json::{Value, json};
 
 const V0_1_0: &str = "9f02e8c";
 const V0_2_0: &str = "727ea03";
+const V0_5_0: &str = "35af071";
 const V0_6_0: &str = "8456d74";
 const IP_OF_KV_0: &str = "10.88.100.1";
 
@@ -32,6 +34,74 @@ pub fn three_replicas_of_each_release_agree_and_answer_as_it_did(lab: &mut Lab) 
             assert_eq!(replica["rules"]["inForce"], 6, "{replica:#}");
         }
     }
+    lab.revive();
+}
+
+/// The recording is held at version 5.
+pub fn a_member_below_the_floor_stops_all_service_until_it_is_gone(lab: &mut Lab) {
+    Recording::of_commit(V0_5_0).load(lab);
+    let start_old = |lab: &Lab| {
+        let mut serve = serve_without_kubernetes(lab, 2);
+        Process::start(serve.env("FAILPOINT_OLD_BUILD", ""))
+    };
+    let mut old = start_old(lab);
+    old.line(|line| line.contains("Raft cluster member"));
+    let replicas = [0, 1].map(|at| Process::start(&mut serve_without_kubernetes(lab, at)));
+
+    let holdfast = |line: &str| {
+        lab.replicas
+            .group
+            .holdfast(&Vec::from_iter(line.split(' ')))
+    };
+    let is_explained = |text: &String| {
+        [
+            "replica c",
+            "supports only 5",
+            "through 0.7.0",
+            "on the same data",
+        ]
+        .iter()
+        .all(|words| text.contains(words))
+    };
+    until(
+        "the status says why",
+        || holdfast("status").out,
+        is_explained,
+    );
+    let list_versions = || -> Vec<Value> {
+        let status = holdfast("status -o json").json();
+        let replicas = status["items"].as_array().expect("a list").iter();
+        replicas
+            .map(|replica| json!([replica["rules"]["inForce"], replica["ledger"]["revision"]]))
+            .collect()
+    };
+    let agreed = until("all have replayed", list_versions, |all| {
+        all.len() == 3 && all.iter().all(|one| *one == all[0])
+    });
+    assert_eq!(agreed[0][0], 5);
+
+    for line in [
+        "pool list --timeout 3s",
+        "settings set --rules-hold 6 --timeout 3s",
+    ] {
+        let ran = holdfast(line);
+        assert!(ran.code != 0 && is_explained(&ran.err), "{line}: {ran:#?}");
+    }
+    assert_eq!(list_versions(), agreed);
+
+    // A majority does not wait for an absent member.
+    drop(old);
+    let settings = until(
+        "it serves",
+        || holdfast("settings get -o json"),
+        |ran| ran.code == 0,
+    );
+    assert_eq!(settings.json()["settings"]["rulesHold"], 6);
+    until("the version rises", list_versions, |all| {
+        all.len() == 2 && all.iter().all(|one| one[0] == 6)
+    });
+
+    drop(replicas);
     lab.revive();
 }
 
