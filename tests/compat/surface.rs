@@ -299,7 +299,7 @@ fn no_documented_name_of_the_last_release_is_gone() {
     assert!(gone.is_empty(), "the last release has these: {gone:#?}");
 }
 
-/// `docs/reference/rust-crates.md` shows these.
+/// The manual's page on the Rust crates shows these.
 #[tokio::test]
 #[allow(clippy::field_reassign_with_default, reason = "the page does so")]
 async fn the_documented_rust_items_work() {

@@ -209,7 +209,7 @@ fn version_hold_warning(
 ) -> Option<String> {
     if (1..FLOOR).contains(&hold) {
         return Some(format!(
-            "warning: nothing is served below cluster version {FLOOR}, so the hold becomes {FLOOR}: only a backup leads back to {hold}"
+            "warning: the hold becomes {FLOOR}, the lowest cluster version that is served: only a backup leads back to {hold}"
         ));
     }
     if (1..in_force).contains(&hold) {
@@ -307,16 +307,17 @@ mod tests {
                 hold,
                 &v1::RulesStatus {
                     in_force,
-                    known: 3,
+                    known: 8,
                     held_back: Vec::new(),
                 },
             )
         };
-        assert_eq!([warn(2, 2), warn(3, 3), warn(0, 3)], [None, None, None]);
+        assert_eq!([warn(7, 7), warn(8, 8), warn(0, 8)], [None, None, None]);
         for (hold, in_force, text) in [
-            (2, 3, "already 3"),
-            (0, 2, "from 2 to 3 after"),
-            (9, 1, "from 1 to 3 now"),
+            (7, 8, "already 8"),
+            (0, 7, "from 7 to 8 after"),
+            (9, 6, "from 6 to 8 now"),
+            (5, 6, "the hold becomes 6"),
         ] {
             assert!(
                 warn(hold, in_force).is_some_and(|it| it.contains(text)),

@@ -4,10 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use holdfast_statemachine::Key;
 use holdfast_statemachine::attachment::{Attach, AttachmentId, PutAgent};
+use holdfast_statemachine::command::RaiseRules;
 use holdfast_statemachine::command::{Kubelet, Labels, PutNode};
-use holdfast_statemachine::row::Clock;
 use holdfast_statemachine::row::{AdoptionRow, Holder, PodRef};
 use holdfast_statemachine::rules::{FLOOR, Rules};
 use holdfast_statemachine::store::{owner_text, restored_rows};
@@ -43,19 +42,17 @@ impl InMemory {
     }
 
     pub fn at_version(cluster: &str, rules: Rules) -> InMemory {
-        let clock = Clock {
-            rules,
-            ..Rows::new().tables().clock()
-        };
-        let rows = Rows::from_rows([(Key::Clock(()), Row::Clock(clock))]);
-        InMemory(Arc::new(Shared {
+        let ledger = InMemory(Arc::new(Shared {
             cluster: cluster.to_owned(),
-            rows: RwLock::new(rows.expect("the row is sound")),
+            rows: RwLock::new(Rows::new()),
             changes: Mutex::default(),
             revision: watch::Sender::new(0),
             leads: watch::Sender::new(Some(1)),
             entries: AtomicUsize::new(0),
-        }))
+        }));
+        ledger.apply(vec![Action::RaiseRules(RaiseRules { to: rules })]);
+        ledger.0.entries.store(0, Ordering::Relaxed);
+        ledger
     }
 
     /// Simulates a restore, which restarts adoption.

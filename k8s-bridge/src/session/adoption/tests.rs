@@ -47,7 +47,7 @@ async fn adopt(ledger: &InMemory, listed: &[Listed]) -> Result<(), String> {
     for (key, live) in listed {
         objects.cache.apply(key.clone(), Arc::new(live.clone()));
     }
-    for kind in [Kind::IpamClaim, Kind::CiliumPolicy] {
+    for kind in [Kind::IpamClaim, Kind::CiliumPolicy, Kind::Network] {
         objects.cache.set_sync_state(kind, SyncState::Missing);
     }
     let ledger = TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c");

@@ -181,6 +181,7 @@ impl Node {
             address: address.to_owned(),
             node: node.to_owned(),
             selected: egress.is_some(),
+            egress: egress.map(|_| format!("of {source}")).unwrap_or_default(),
             source: source.to_owned(),
             port_block: if egress.is_some() { 9 } else { 0 },
             shared_block: if egress.is_some() { 6 } else { 0 },

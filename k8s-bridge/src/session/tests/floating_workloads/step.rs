@@ -46,7 +46,7 @@ pub enum Step {
     /// Restores the saved snapshot, or else a new one.
     Restore,
     LoseLedger,
-    /// Only as the first step.
+    /// Only as the first step. It makes the ledger and the Pods that 0.5.0 leaves to an upgrade.
     BeginAtVersion5,
     Upgrade,
     UseReuseLast,

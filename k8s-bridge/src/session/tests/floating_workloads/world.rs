@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_k8s_translate::annotations::FIRST_FLOATING_IPS;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::command::RaiseRules;
 use holdfast_statemachine::row::AllocationOrder;
@@ -115,6 +116,10 @@ impl World {
 
     /// Does what a step says. The caller lets time pass.
     pub async fn apply(&mut self, step: Step) {
+        if matches!(step, Step::Upgrade | Step::LoseLedger) && !self.is_upgraded() {
+            self.remove_first_ips();
+        }
+
         match step {
             Step::Create(app) => {
                 let template = Template {
@@ -276,6 +281,17 @@ impl World {
     fn name_next_cluster(&mut self) -> String {
         self.ledgers += 1;
         format!("c{}", self.ledgers)
+    }
+
+    /// This bridge stands in for that of 0.5.0, which wrote no such annotation.
+    fn remove_first_ips(&self) {
+        for (_, pod) in self.list_pods() {
+            self.cluster.api.put(&pod.path(), |pod| {
+                if let Some(annotations) = pod["metadata"]["annotations"].as_object_mut() {
+                    annotations.remove(FIRST_FLOATING_IPS);
+                }
+            });
+        }
     }
 
     fn copy_ledger(&mut self) -> InMemory {
