@@ -45,6 +45,7 @@ pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
             "ports::no_pod_receives_the_traffic_of_another",
             "restore::an_old_backup",
             "rollouts::a_healthy_cluster_logs_no_warning",
+            "stored::a_member_below_the_floor",
             "stored::installs_of_0_2_0_and_0_6_0",
             "stored::three_replicas_of_each_release",
             "traffic::connections::all_survive_a_drain",
