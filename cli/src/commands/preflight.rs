@@ -158,7 +158,6 @@ impl From<InstallArgs> for Plan {
             ipam: args.ipam,
             egress_gateway: args.egress_gateway,
             egress_cilium: args.egress_cilium,
-            ..Plan::default()
         }
     }
 }

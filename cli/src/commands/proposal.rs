@@ -85,7 +85,6 @@ impl Target {
             let request = v1::ExtendedProposeRequest {
                 source: source.to_string(),
                 commands: batch.iter().map(encode_command).collect(),
-                ..v1::ExtendedProposeRequest::default()
             };
 
             results.extend(self.propose_batch(request).await?);

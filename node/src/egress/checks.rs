@@ -224,7 +224,6 @@ impl Plan<'_> {
                 .list_ips()
                 .map(|(address, why)| (address.to_string(), why.to_owned()))
                 .collect(),
-            ..v1::ScopedFaults::default()
         };
 
         // A static IP has no pool, whose check would report this.

@@ -74,7 +74,6 @@ impl Plan<'_> {
                 let warning = v1::FloatingWarning {
                     address: address.to_string(),
                     message,
-                    ..v1::FloatingWarning::default()
                 };
                 warnings.push(warning);
             }

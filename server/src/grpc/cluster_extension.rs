@@ -20,13 +20,11 @@ impl<R: Replica> ClusterExtension for ClusterExtensionService<R> {
         &self,
         _: Request<v1::StatusDetailsRequest>,
     ) -> RpcResult<v1::StatusDetailsResponse> {
-        let mut details = v1::StatusDetailsResponse::default();
-
         // The ledger stays locked while a write to a slow disk lasts.
-        details.time_in_doubt = disk_reads::read_blocking(self.replica.store(), |store| {
+        let time_in_doubt = disk_reads::read_blocking(self.replica.store(), |store| {
             Ok(store.read(Ledger::is_time_in_doubt))
         })
         .await?;
-        Ok(Response::new(details))
+        Ok(Response::new(v1::StatusDetailsResponse { time_in_doubt }))
     }
 }

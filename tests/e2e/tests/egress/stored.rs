@@ -51,7 +51,7 @@ pub fn a_member_below_the_floor_stops_all_service_until_it_is_gone(lab: &mut Lab
     let holdfast = |line: &str| {
         lab.replicas
             .group
-            .holdfast(&Vec::from_iter(line.split(' ')))
+            .holdfast(&line.split(' ').collect::<Vec<_>>())
     };
     let is_explained = |text: &String| {
         [
