@@ -50,7 +50,7 @@ impl Report {
     }
 }
 
-/// The latest health report of each Node. Older agents send none, and answer no probes.
+/// The latest health report of each Node.
 #[derive(Default)]
 pub struct Health {
     reports: HashMap<Name, Report>,

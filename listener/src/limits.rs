@@ -77,7 +77,7 @@ pub fn raise_open_files() {
 
 #[test]
 fn only_the_open_file_limit_bounds_the_agents() {
-    // An agent of 0.2.0 has one connection for IPAM, and one for the egress gateway.
+    // An agent may have one connection for IPAM, and one for the egress gateway.
     assert!(Limits::for_api_with_file_limit(16_384).authenticated > 2 * 5_000);
     assert_eq!(
         Limits::for_api_with_file_limit(524_288).authenticated,

@@ -101,7 +101,7 @@ fn list_orders() -> PossibleValuesParser {
     AllocationOrder::ALL.iter().map(|order| order.name()).into()
 }
 
-/// Parses `--history-age`. It is sent with a single unit, which every release can read.
+/// Parses `--history-age`. It is sent with a single unit.
 fn parse_history_age(text: &str) -> Result<String, &'static str> {
     let age = duration::parse(text).filter(|millis| *millis >= 60_000);
     age.map(duration::format)

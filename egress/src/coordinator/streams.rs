@@ -186,6 +186,7 @@ impl Coordinator {
             return self.close_stream(node);
         }
 
+        // COMPAT(0.7.0): afterwards, every agent without a version is unsupported.
         if self.streams.get(node).is_some_and(|open| !open.has_version) {
             flag_unsupported_agent(&mut report, &extension);
         }

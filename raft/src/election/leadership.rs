@@ -107,6 +107,11 @@ impl Leadership {
             .unwrap_or_else(|| format!("the leader is raising the cluster version to {FLOOR}")))
     }
 
+    /// Whether this replica has found that it cannot raise the cluster version yet.
+    pub(crate) fn has_floor_obstacle(&self) -> bool {
+        self.floor_obstacle.lock().is_some()
+    }
+
     /// Returns whether it has changed.
     pub(crate) fn set_floor_obstacle(&self, obstacle: Option<String>) -> bool {
         let mut current = self.floor_obstacle.lock();

@@ -167,7 +167,7 @@ pub(super) fn assess(inputs: &Inputs) -> Fitness {
         ..Vitals::default()
     };
     if inputs.awaits_api_server {
-        // Leaders of every release take a shorter silence for a contact.
+        // A leader takes a shorter silence for a contact.
         vitals.api_server_silence_ms = vitals
             .api_server_silence_ms
             .max(Some(API_SERVER_REACHED_WITHIN * unit_ms));

@@ -21,6 +21,8 @@ const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 pub(crate) struct FloorCheck {
     /// The members that have last reported a build below the floor, and when.
     too_old: BTreeMap<NodeId, (Build, Instant)>,
+    /// Whether one of them has joined the others under this leader.
+    is_rolling_back: bool,
 }
 
 impl FloorCheck {
@@ -30,6 +32,7 @@ impl FloorCheck {
         reports: &BTreeMap<NodeId, MemberReport>,
         now: Instant,
     ) -> Result<(), String> {
+        let before = self.too_old.len();
         for (node, report) in reports {
             match &report.build {
                 Some(build) if build.rules < FLOOR => {
@@ -41,6 +44,8 @@ impl FloorCheck {
         }
         self.too_old
             .retain(|node, (_, at)| reports.contains_key(node) && now < *at + REPORT_LIFETIME);
+        self.is_rolling_back |= before > 0 && self.too_old.len() > before;
+        self.is_rolling_back &= !self.too_old.is_empty();
 
         if !self.too_old.is_empty() {
             let describe = |(node, (build, _)): (&NodeId, &(Build, Instant))| {
@@ -67,6 +72,23 @@ impl FloorCheck {
             ));
         }
         Ok(())
+    }
+
+    /// The voter that should lead during a rollback. No replica is ready under a leader that serves
+    /// nothing, so a rolling rollback would never get to this one.
+    ///
+    /// An upgrade stays halted instead, because its next step would end the rollback.
+    pub(crate) fn find_successor<'a>(
+        &self,
+        reports: &'a BTreeMap<NodeId, MemberReport>,
+    ) -> Option<&'a str> {
+        if !self.is_rolling_back {
+            return None;
+        }
+
+        let old = self.too_old.keys().filter_map(|node| reports.get(node));
+        let mut voters = old.filter(|report| report.voter && report.build.is_some());
+        voters.next().map(|report| report.name.as_str())
     }
 }
 
@@ -114,6 +136,24 @@ mod tests {
             "on the same data",
         ] {
             assert!(why.contains(words), "{why}");
+        }
+    }
+
+    #[test]
+    fn only_a_rollback_makes_the_leader_hand_over() {
+        let mut floor = FloorCheck::default();
+        for (supported, successor) in [
+            ([Some(6), Some(5), Some(5)], None),
+            ([Some(6), Some(6), Some(5)], None),
+            ([Some(6), None, Some(5)], None),
+            ([Some(6), Some(5), Some(5)], Some("r1")),
+            ([Some(6), None, Some(5)], Some("r2")),
+            ([Some(6), Some(6), Some(6)], None),
+            ([Some(6), Some(6), Some(5)], None),
+        ] {
+            let reports = build_reports(&supported);
+            drop(floor.check_reports(&reports, Instant::now()));
+            assert_eq!(floor.find_successor(&reports), successor, "{supported:?}");
         }
     }
 

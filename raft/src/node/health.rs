@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use holdfast_statemachine::rules::FLOOR;
 use holdfast_statemachine::store::Operation;
 
 use super::handle::Node;
@@ -28,11 +29,20 @@ impl Node {
             .collect()
     }
 
-    /// Why this replica serves nothing although it is the leader.
-    pub fn describe_refusal_to_serve(&self) -> Option<String> {
+    /// Why this replica serves nothing as the leader, or what it would do as the leader first.
+    pub fn describe_version_below_floor(&self) -> Option<String> {
         let leadership = &self.replica.running()?.leadership;
-        leadership.term()?;
-        leadership.check_floor().err()
+        let why = leadership.check_floor().err()?;
+        if leadership.term().is_some() {
+            return Some(why);
+        }
+
+        self.has_leader().then(|| {
+            format!(
+                "once this replica leads, it raises the cluster version to {FLOOR}, and serves nothing \
+                 while a member does not support that"
+            )
+        })
     }
 
     /// Names this replica's disk, if it delays the present election or is too slow for the next.

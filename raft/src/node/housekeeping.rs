@@ -9,9 +9,10 @@ use crate::divergence::DivergenceDetector;
 use crate::election::Leadership;
 use crate::membership::MemberChanger;
 use crate::membership::cluster_version::{MemberBuilds, VersionUpgrader};
-use crate::membership::poller::MemberPoller;
+use crate::membership::poller::{MemberPoller, MemberReport};
 use crate::snapshot::SnapshotSchedule;
 use crate::storage::disk::{DataDisk, DiskReserve, Watermark};
+use crate::types::NodeId;
 
 /// Runs all periodic work of a replica, one piece after another.
 pub(crate) struct Housekeeping {
@@ -93,6 +94,22 @@ impl Housekeeping {
             self.version_upgrader
                 .raise_if_supported(term, &reports)
                 .await;
+            self.hand_over_in_rollback(&reports).await;
+        }
+    }
+
+    async fn hand_over_in_rollback(&self, reports: &BTreeMap<NodeId, MemberReport>) {
+        let Some(to) = self.version_upgrader.floor.find_successor(reports) else {
+            return;
+        };
+
+        tracing::info!(
+            to,
+            "the replicas are being rolled back, so one of the previous release should lead"
+        );
+        let deadline = Instant::now() + self.timings.election_max * 4;
+        if let Err(error) = self.changer.transfer.run(Some(to), deadline).await {
+            tracing::warn!(to, %error, will_retry = true, "failed to transfer leadership");
         }
     }
 }

@@ -93,9 +93,13 @@ impl Proposer {
         deadline: Instant,
     ) -> Result<Proposed, ProposeError> {
         self.check_leadership()?;
-        self.leadership
-            .check_floor()
-            .map_err(|why| ProposeError::NotReady { why })?;
+        if let Err(why) = self.leadership.check_floor() {
+            // A caller that waited in vain could lose the reason to its own timeout.
+            if self.leadership.has_floor_obstacle() {
+                return Err(ProposeError::Deadline { why });
+            }
+            return Err(ProposeError::NotReady { why });
+        }
         self.watermark.check_space_for(&commands)?;
 
         let version = self.applied.borrow().rules;

@@ -91,7 +91,7 @@ impl Replica for Node {
     fn list_obstacles(&self) -> Vec<String> {
         let mut obstacles = self.describe_unreachable_peers();
         obstacles.extend(self.describe_slow_disk());
-        obstacles.extend(self.describe_refusal_to_serve());
+        obstacles.extend(self.describe_version_below_floor());
         obstacles
     }
 

@@ -40,13 +40,15 @@ pub fn three_replicas_of_each_release_agree_and_answer_as_it_did(lab: &mut Lab) 
 /// The recording is held at version 5.
 pub fn a_member_below_the_floor_stops_all_service_until_it_is_gone(lab: &mut Lab) {
     Recording::of_commit(V0_5_0).load(lab);
-    let start_old = |lab: &Lab| {
-        let mut serve = serve_without_kubernetes(lab, 2);
-        Process::start(serve.env("FAILPOINT_OLD_BUILD", ""))
+    let start = |at: usize| Process::start(&mut serve_without_kubernetes(lab, at));
+    let start_old = |at: usize| {
+        let mut serve = serve_without_kubernetes(lab, at);
+        let mut replica = Process::start(serve.env("FAILPOINT_OLD_BUILD", ""));
+        replica.line(|line| line.contains("Raft cluster member"));
+        replica
     };
-    let mut old = start_old(lab);
-    old.line(|line| line.contains("Raft cluster member"));
-    let replicas = [0, 1].map(|at| Process::start(&mut serve_without_kubernetes(lab, at)));
+    let old = start_old(2);
+    let [first, second] = [0, 1].map(start);
 
     let holdfast = |line: &str| {
         lab.replicas
@@ -89,8 +91,22 @@ pub fn a_member_below_the_floor_stops_all_service_until_it_is_gone(lab: &mut Lab
     }
     assert_eq!(list_versions(), agreed);
 
+    // In a rollback, a replica of the previous release gets to lead.
+    let show_leader = || holdfast("leader show").out.trim().to_owned();
+    until(
+        "a leads",
+        || holdfast("leader transfer --to a"),
+        |ran| ran.code == 0,
+    );
+    drop(second);
+    let rolled_back = start_old(1);
+    until("an old replica leads", show_leader, |name| {
+        name == "b" || name == "c"
+    });
+
     // A majority does not wait for an absent member.
-    drop(old);
+    drop((old, rolled_back));
+    let second = start(1);
     let settings = until(
         "it serves",
         || holdfast("settings get -o json"),
@@ -101,7 +117,7 @@ pub fn a_member_below_the_floor_stops_all_service_until_it_is_gone(lab: &mut Lab
         all.len() == 2 && all.iter().all(|one| one[0] == 6)
     });
 
-    drop(replicas);
+    drop((first, second));
     lab.revive();
 }
 
