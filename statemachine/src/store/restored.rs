@@ -17,7 +17,7 @@ use crate::{Key, Millis, Revision, Row, Tables};
 
 impl Store {
     /// Writes a snapshot of this ledger at another position, with a revision that is higher by
-    /// `raise` or a little more. Its history has a gap from the ledger's time until `now`.
+    /// at least `raise`. Its history has a gap from the ledger's time until `now`.
     ///
     /// A feed cannot have a gap, so this store's changes are first moved to its audit trail.
     /// Nothing else may write to the store meanwhile.
@@ -31,8 +31,8 @@ impl Store {
         self.empty_feed()?;
         let before = self.meta();
 
-        // The next change has to be the first of a run of the index.
-        let revision = (before.history.last() + raise).next_multiple_of(RUN_CHANGES);
+        let from = self.read(|ledger| ledger.tables().clock().time);
+        let revision = choose_revision(before.history.last() + raise, from, now);
         let next = revision + 1;
         let position = Some(position.to_vec());
         let history = Extent { first: next, next };
@@ -59,7 +59,6 @@ impl Store {
         }
 
         let mut head = self.history_head()?;
-        let from = self.read(|ledger| ledger.tables().clock().time);
         // A ledger that never had an entry has no time, and its loss is the beginning of the
         // history.
         if from == 0 {
@@ -83,6 +82,26 @@ impl Store {
         snapshot_file::write_all(path, &info, trail.chain(records.into_iter().map(Ok)))?;
         Ok(info)
     }
+}
+
+/// The revision of a ledger that has stood still since `from`, and is restored `now`: R16.36.
+///
+/// It becomes the epoch of every placement, so no other restore may have had it. A ledger makes far
+/// fewer than one change per microsecond, so the clock outruns every cluster that an earlier restore
+/// has founded. It stays exact as a JSON number until the year 2255.
+fn choose_revision(least: Revision, from: Millis, now: Millis) -> Revision {
+    let to_micros = |millis: Millis| millis * 1_000;
+
+    // The backup of a restored cluster may be ahead of the clock.
+    let age = if from == 0 {
+        0
+    } else {
+        now.saturating_sub(from)
+    };
+    let revision = to_micros(now).max(least + to_micros(age));
+
+    // The next change has to be the first of a run of the index.
+    revision.next_multiple_of(RUN_CHANGES)
 }
 
 /// The rows of a ledger after its restore at `revision`, in the order of their keys. The clock is
@@ -176,6 +195,23 @@ mod tests {
             capacity: None,
             kubelet,
         })
+    }
+
+    /// R16.36
+    #[test]
+    fn a_later_restore_of_one_backup_gets_a_higher_revision() {
+        const RAISE: u64 = 1_000_000_000;
+        let now = 1_800_000_000_000;
+        let restored = choose_revision(50 + RAISE, now - 60_000, now);
+
+        for (last, from) in [(0, 0), (50, now - 60_000), (restored + 50, now + 1_000)] {
+            let [first, second] =
+                [2_000, 3_000].map(|later| choose_revision(last + RAISE, from, now + later));
+
+            assert!(first >= last + RAISE && first > restored, "{last}");
+            assert!(second > first + 900_000, "{last}");
+            assert!(second < 1 << 53, "{last}");
+        }
     }
 
     /// R16.36, R16.37
