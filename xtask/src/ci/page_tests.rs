@@ -6,7 +6,7 @@ use anyhow::Result;
 use xshell::Cmd;
 
 /// Their modules.
-pub const MODULES: [&str; 9] = [
+pub const MODULES: [&str; 10] = [
     "ci",
     "citations",
     "documented_commands",
@@ -15,6 +15,7 @@ pub const MODULES: [&str; 9] = [
     "kind",
     "limits",
     "reference",
+    "surface",
     "verbs",
 ];
 
