@@ -210,10 +210,13 @@ fn a_large_envelope_yields_its_snapshot_only_if_it_is_intact() {
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn the_whole_log_is_replayed_under_the_rules_that_wrote_it() {
-    for stored in Stored::of_each_ledger() {
+    for mut stored in Stored::of_each_ledger() {
         for derived in ["data/ledger", "data/snapshots"] {
             fs::remove_dir_all(stored.path(derived)).expect("it is there");
         }
+        let replica = stored.answers["status"]["items"][0].as_object_mut();
+        replica.expect("its status").remove("snapshotIndex");
+
         stored.assert_whole(&stored.path("data"));
     }
 }
