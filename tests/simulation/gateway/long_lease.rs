@@ -4,8 +4,6 @@
 use std::ops::RangeInclusive;
 
 use holdfast_k8s_status::Realised;
-use holdfast_statemachine::Action;
-use holdfast_statemachine::command::RaiseRules;
 
 use crate::controller::ControllerFault;
 use crate::floating::{HOST, LONG_WAIT, LONGEST_WAIT, NEXT, start_with_pod};
@@ -226,13 +224,13 @@ fn a_restore_delays_no_new_ip_once_every_node_has_reported() {
 }
 
 #[test]
-fn a_backup_from_before_the_upgrade_waits_even_for_a_deleted_node() {
-    let mut world = World::at_version(1, HOST + 1, 5);
+fn a_backup_from_before_the_long_lease_waits_even_for_a_deleted_node() {
+    let mut world = World::new(1, HOST + 1);
+    world.machines[HOST].floating_lease = FloatingLease::Short;
     world.start_floating_pod(0, HOST);
     world.run_for(10_000);
     let backup = world.controller.back_up();
-    assert!(world.operate(Action::RaiseRules(RaiseRules { to: 6 })));
-    world.run_for(3_000);
+    reconfigure(&mut world, FloatingLease::Long);
     stop(&mut world);
     world.run_for(15_000);
 
@@ -279,14 +277,16 @@ fn an_explicit_restart_lease_binds() {
 fn it_begins_only_when_the_ledger_can_record_it() {
     let has_long_lease =
         |world: &World| !world.machines[0].boot.kernel.long_leased_ips().is_empty();
-    let mut world = World::at_version(1, 3, 5);
+    let mut world = World::new(1, 3);
+    world.machines[0].floating_lease = FloatingLease::Short;
     world.start_floating_pod(0, 0);
     world.run_for(10_000);
     assert!(!has_long_lease(&world));
     assert_eq!(world.controller.ledger.tables().sessions().len(), 3);
 
-    assert!(world.operate(Action::RaiseRules(RaiseRules { to: 6 })));
     world.impair_controller(ControllerFault::DisksFull, 5_000);
+    world.machines[0].floating_lease = FloatingLease::Long;
+    world.machines[0].kill_agent(&mut world.network);
     world.run_for(4_500);
     world.settle_floating_ips(0);
     assert!(!has_long_lease(&world));

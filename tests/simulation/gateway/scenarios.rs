@@ -578,7 +578,14 @@ fn a_witness_that_claims_to_vouch_is_reported_and_a_label_overrules_it() {
 
 /// Restarts the agent of `n2`, in a cluster without witnesses, with a set that no leader has made.
 fn invent_witnesses(members: &[&str], generation: u64, lease_ms: u64) -> World {
-    let mut world = start_without_witnesses(4);
+    // Too few agents count for the leader to record a set of its own, even an empty one.
+    let mut world = World::new(1, 4);
+    world.machines[1].lacks_witnesses = true;
+    for node in [0, 3] {
+        world.api.edit_node(node).is_no_witness = true;
+    }
+    let mut world = come_to_rest(world);
+
     let members = members.iter().map(|node| v1::witness_set::Member {
         node: (*node).into(),
         ..Default::default()
@@ -589,7 +596,6 @@ fn invent_witnesses(members: &[&str], generation: u64, lease_ms: u64) -> World {
         lease_ms,
         members: members.collect(),
     }];
-    liar.lacks_witnesses = false;
     liar.kill_agent(&mut world.network);
     world
 }
