@@ -98,7 +98,8 @@ impl Services {
         Ok(())
     }
 
-    /// Withholds the IPs of Services as they change, in mode `standalone`, until the future is dropped.
+    /// Withholds the IPs of Services as they change, in mode `standalone`, until the future is
+    /// dropped.
     pub async fn run_watch(self, reconciler: Arc<Reconciler>) {
         let mut revision = self.ledger.revision();
         while !self.ledger.is_standalone() {

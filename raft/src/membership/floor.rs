@@ -86,9 +86,14 @@ impl FloorCheck {
             return None;
         }
 
-        let old = self.too_old.keys().filter_map(|node| reports.get(node));
-        let mut voters = old.filter(|report| report.voter && report.build.is_some());
-        voters.next().map(|report| report.name.as_str())
+        let is_old = |report: &&MemberReport| {
+            let build = report.build.as_ref();
+            report.voter && build.is_some_and(|build| build.rules < FLOOR)
+        };
+        reports
+            .values()
+            .find(is_old)
+            .map(|report| report.name.as_str())
     }
 }
 
@@ -154,6 +159,9 @@ mod tests {
             let reports = build_reports(&supported);
             drop(floor.check_reports(&reports, Instant::now()));
             assert_eq!(floor.find_successor(&reports), successor, "{supported:?}");
+
+            // Another leader may have raised the version, after which no report is checked.
+            assert_eq!(floor.find_successor(&build_reports(&[Some(6); 3])), None);
         }
     }
 
