@@ -12,12 +12,13 @@ use holdfast_e2e::lab::recording::{
 use holdfast_e2e::lab::route::expect_sources;
 use holdfast_e2e::lab::wait::until;
 use holdfast_test_support::{Process, assert_same_answer};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 const V0_1_0: &str = "9f02e8c";
 const V0_2_0: &str = "727ea03";
 const V0_5_0: &str = "35af071";
 const V0_6_0: &str = "8456d74";
+const LEASE_KEY: &str = "/registry/leases/kube-system/holdfast";
 const IP_OF_KV_0: &str = "10.88.100.1";
 
 pub fn three_replicas_of_each_release_agree_and_answer_as_it_did(lab: &mut Lab) {
@@ -172,7 +173,7 @@ fn start_on_data(lab: &mut Lab, recording: &Recording) {
     let list_grants = |grants: &Value| -> Vec<Value> {
         let items = grants["items"].as_array().expect("a list").iter();
         items
-            .map(|grant| json!([grant["address"], grant["owner"]]))
+            .map(|grant| json!([grant["address"], grant["holder"]["text"]]))
             .collect()
     };
     let released = list_grants(&recording.read_answers()["grant list"]);
@@ -183,9 +184,17 @@ fn start_on_data(lab: &mut Lab, recording: &Recording) {
     );
     assert_eq!(list_grants(&ask(lab, "grant list")), released);
 
-    let cluster = &recording.read_answers()["grant list"]["header"]["cluster"];
+    let cluster = &recording.read_answers()["grant list"]["header"]["clusterId"];
     assert!(cluster.is_string(), "{cluster}");
-    assert_eq!(ask(lab, "grant list")["header"]["cluster"], *cluster);
+    assert_eq!(ask(lab, "grant list")["header"]["clusterId"], *cluster);
+    let read_lease = |objects: &Map<String, Value>| {
+        let lease = &objects[LEASE_KEY];
+        json!([lease["metadata"]["uid"], lease["spec"]["holderIdentity"]])
+    };
+    assert_eq!(
+        read_lease(&list_objects(lab)),
+        read_lease(&recording.read_objects())
+    );
     lab.replicas.holdfast("check");
 }
 
@@ -198,7 +207,8 @@ fn expect_same_ips(lab: &mut Lab, recording: &Recording) {
     }
     assert_eq!(add_sandbox(lab, "second"), ip(IP_OF_KV_0));
 
-    for (key, before) in &released {
+    // The Lease names the cluster that is in charge, and no IP.
+    for (key, before) in released.iter().filter(|(key, _)| *key != LEASE_KEY) {
         let is_same = |now: &Value| {
             let annotations = before["metadata"]["annotations"].as_object();
             let mut annotations = annotations.into_iter().flatten();
@@ -206,8 +216,7 @@ fn expect_same_ips(lab: &mut Lab, recording: &Recording) {
 
             kept.iter()
                 .all(|path| now.pointer(path) == before.pointer(path))
-                && (key.contains("/leases/")
-                    || annotations.all(|(name, ips)| now["metadata"]["annotations"][name] == *ips))
+                && annotations.all(|(name, ips)| now["metadata"]["annotations"][name] == *ips)
         };
         until(
             &format!("{key} is kept"),
