@@ -45,6 +45,9 @@ const ANY_SNAPSHOT_HEADER: &str = "holdfast-any-snapshot";
 
 /// The pause between two rounds over all endpoints.
 const BACKOFF: Duration = Duration::from_millis(100);
+/// No round begins with less time left. Its timeout would replace the last refusal, and leave the
+/// outcome of a write unknown.
+const ROUND_TIME_MIN: Duration = Duration::from_millis(200);
 /// The same for a background call.
 const BACKGROUND_BACKOFF: ExponentialBackoff = ExponentialBackoff {
     min: BACKOFF,
@@ -496,7 +499,7 @@ impl Client {
             }
 
             let pause = repeat.backoff(round);
-            if !may_succeed || Instant::now() + pause >= deadline {
+            if !may_succeed || Instant::now() + pause + ROUND_TIME_MIN >= deadline {
                 break;
             }
             tokio::time::sleep(pause).await;
