@@ -59,7 +59,11 @@ fn normalize(line: &str) -> String {
     for word in line.split_whitespace() {
         let bare = word.trim_matches(['(', ')', ',', '.', ':', ';']);
         let is_counter = replica.is_some() && (bare == "-" || bare.parse::<f64>().is_ok());
-        let kind = classify(previous, bare).or(is_counter.then_some("<counter>"));
+        let kind = match classify(previous, bare) {
+            // A restored ledger's revision has as many digits as an ID.
+            Some("<id>") if replica.is_some() => Some("<counter>"),
+            kind => kind.or(is_counter.then_some("<counter>")),
+        };
         words.push(kind.map_or_else(|| word.to_owned(), |kind| word.replace(bare, kind)));
         previous = bare;
     }

@@ -200,8 +200,7 @@ async fn times_are_true_after_a_long_downtime() {
             .await
             .expect("a group that is formed");
     }
-    // Two replicas cannot raise the cluster version, and version 1 catches up by one log entry for
-    // each hour.
+    // Two replicas cannot raise the cluster version above the floor.
     until_raised(&group).await;
     (0..3).for_each(|number| group.kill(number));
     clock.set("+0");
