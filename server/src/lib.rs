@@ -6,7 +6,7 @@
 //! | module | has |
 //! |---|---|
 //! | [`wire`] | conversion between protobuf messages and the ledger's types |
-//! | [`auth`] | authentication, authorization, and the audit log |
+//! | `auth` | authentication, authorization, and the audit log |
 //! | [`traces`], [`logging`] | OTLP traces, and logs |
 //! | `threads` | the runtimes that keep other work from delaying Raft |
 //! | [`grpc`] | the gRPC services |
