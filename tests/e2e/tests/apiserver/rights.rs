@@ -329,6 +329,21 @@ async fn changes_reservations(harness: &Harness, space: &str) {
             owned_by(&second["metadata"]["uid"]),
         )
         .await;
+
+    // The garbage collector may have deleted the first Reservation, so that no owner was replaced.
+    let disowned = json!({"metadata": {"ownerReferences": null}});
+    harness
+        .api
+        .patch(Kind::Reservation, space, "gone", &disowned)
+        .await;
+    harness
+        .reservation(
+            (space, "gone"),
+            "its owner again",
+            owned_by(&second["metadata"]["uid"]),
+        )
+        .await;
+
     let forged = json!({"metadata": {"name": "forged", "namespace": space}, "madeBy": "holdfast"});
     harness.api.create(Kind::Reservation, &forged).await;
     harness
