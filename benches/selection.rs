@@ -47,6 +47,7 @@ fn put_pod(selection: &mut Selection, shape: Shape, n: u32, app: u32) {
         node: name("node", n % NODES),
         addresses: vec![Ipv4Addr::from(0x0a00_0000 + n).into()],
         needs_sandbox: false,
+        sandbox: Name::default(),
         is_terminating: false,
         created: n.into(),
     };

@@ -17,6 +17,10 @@ pub const LONG_LEASE: Duration = Duration::from_secs(40);
 /// The same for an agent that restarts.
 pub const LONG_RESTART_LEASE: Duration = Duration::from_mins(5);
 
+/// The annotation by which a Pod asks for floating IPs.
+#[doc(hidden)]
+pub const FLOATING_POOLS_ANNOTATION: &str = "holdfast.dev/floating-ip-pools";
+
 /// The ID of the first boot of the machine that has this boot ID. Each later boot's ID is that, a dot,
 /// and a random part.
 #[doc(hidden)]

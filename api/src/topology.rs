@@ -26,6 +26,7 @@ pub fn split(whole: &v1::Topology) -> Vec<v1::TopologyPart> {
     parts[0] = v1::Topology {
         nodes: Vec::new(),
         networks: Vec::new(),
+        unselected_namespaces: Vec::new(),
         ..whole.clone()
     };
     for node in &whole.nodes {
@@ -33,6 +34,9 @@ pub fn split(whole: &v1::Topology) -> Vec<v1::TopologyPart> {
     }
     for network in &whole.networks {
         parts[index(network)].networks.push(network.clone());
+    }
+    for name in &whole.unselected_namespaces {
+        parts[index(name)].unselected_namespaces.push(name.clone());
     }
     let part = |(index, topology): (u32, v1::Topology)| {
         let bytes = topology.encode_to_vec();
@@ -88,6 +92,9 @@ impl Parts {
             for mut part in parts {
                 whole.nodes.append(&mut part.nodes);
                 whole.networks.append(&mut part.networks);
+                whole
+                    .unselected_namespaces
+                    .append(&mut part.unselected_namespaces);
             }
             order.topology = Some(whole);
         }

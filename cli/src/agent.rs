@@ -201,8 +201,18 @@ struct GatewayArgs {
     )]
     #[arg(value_parser = parse_cidr, requires = "egress_gateway")]
     egress_except: Vec<IpNet>,
-    /// Policy for outbound traffic from a Pod IP that the controller has not sent yet. pass:
-    /// forward it, unless a selected Pod is starting on this Node; drop: always drop it
+    /// The directory in which the container runtime's libcni records each Pod's attachments. The
+    /// agent only reads it
+    #[arg(
+        long,
+        env = "HOLDFAST_CNI_RESULTS_DIR",
+        value_name = "DIR",
+        default_value = "/var/lib/cni/results"
+    )]
+    cni_results_dir: PathBuf,
+    /// Policy for the outbound connections of a Pod that the controller has not named yet. pass: they
+    /// wait, unless the Node can tell that nothing selects the Pod or has had no agent for 5m; drop:
+    /// they always wait
     #[arg(
         long,
         env = "HOLDFAST_UNKNOWN_PODS",
@@ -300,13 +310,18 @@ struct GatewayArgs {
 }
 
 impl GatewayArgs {
-    fn into_options(self) -> Option<GatewayOptions> {
+    fn into_options(self, own_namespace: String) -> Option<GatewayOptions> {
         self.egress_gateway.then_some(GatewayOptions {
             is_cilium_mode: self.egress_cilium,
             interface: self.egress_interface,
             route_link: self.egress_route_link,
             except: self.egress_except,
             drops_unknown_pods: self.unknown_pods == "drop",
+            cni_results: self.cni_results_dir,
+            own_namespace,
+            api_service: std::env::var("KUBERNETES_SERVICE_HOST")
+                .ok()
+                .and_then(|host| host.parse().ok()),
             keeps_without_quorum: self.lease_without_quorum == "keep",
             asks_witnesses: self.lease_without_quorum == "witnesses",
             keeps_source_ports: self.source_ports == "keep",
@@ -407,7 +422,7 @@ fn parse_add_wait(text: &str) -> Result<Duration, &'static str> {
 pub async fn run(args: AgentArgs) -> Result<(), Failure> {
     logging::start(args.log_format, &args.log_level)?;
     if args.gateway.cleanup {
-        return Ok(holdfast_node::cleanup(&args.run_dir)?);
+        return Ok(holdfast_node::cleanup(&args.run_dir, &args.agent_dir)?);
     }
 
     let node = args.node_name.expect("it is required without --cleanup");
@@ -463,12 +478,17 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         "started"
     );
 
+    let own_namespace = args
+        .daemonset
+        .as_ref()
+        .map_or("holdfast", |it| &it.namespace)
+        .to_owned();
     let may_remove_gateway = args.gateway.egress_gateway && args.egress_after_removal == "pass";
     let removal = args.daemonset.map(|daemon_set| Removal {
         daemon_set,
         networks: (installation.task != Task::Leave)
             .then(|| (installation.clone(), args.agent_dir.clone())),
-        gateway: may_remove_gateway.then(|| args.run_dir.clone()),
+        gateway: may_remove_gateway.then(|| (args.run_dir.clone(), args.agent_dir.clone())),
     });
 
     let options = Options {
@@ -482,7 +502,7 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         run_dir: args.run_dir,
         add_wait: args.add_wait,
         installation,
-        gateway: args.gateway.into_options(),
+        gateway: args.gateway.into_options(own_namespace),
         metrics_listen: args.metrics_listen.map(|at| at.to_string()),
     };
 

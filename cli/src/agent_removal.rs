@@ -28,7 +28,7 @@ const CNI_CONF_VOLUME: &str = "cni-conf";
 /// The Namespace and the name of the agents' DaemonSet.
 #[derive(Clone, Debug)]
 pub struct DaemonSetName {
-    namespace: String,
+    pub namespace: String,
     name: String,
 }
 
@@ -53,8 +53,8 @@ pub struct Removal {
     pub daemon_set: DaemonSetName,
     /// The installation and the agent's directory, if the agent installs networks.
     pub networks: Option<(Installation, PathBuf)>,
-    /// The runtime directory, if the agent runs the gateway and may remove its rules.
-    pub gateway: Option<PathBuf>,
+    /// The runtime directory and the agent's, if the agent runs the gateway and may remove its rules.
+    pub gateway: Option<(PathBuf, PathBuf)>,
 }
 
 impl Removal {
@@ -85,15 +85,14 @@ impl Removal {
                 info!("no agent will serve IPAM here; removing the networks");
                 holdfast_node::remove_networks(&installation, &agent_dir)
             });
-        let gateway = self
-            .gateway
-            .filter(|_| !successor.can_run_gateway)
-            .map(|run_dir| {
+        let gateway = self.gateway.filter(|_| !successor.can_run_gateway).map(
+            |(run_dir, agent_dir)| {
                 info!(
                     "no agent will run the Egress gateway here; removing its IPs, rules and routes"
                 );
-                holdfast_node::cleanup(&run_dir)
-            });
+                holdfast_node::cleanup(&run_dir, &agent_dir)
+            },
+        );
         Ok(networks
             .into_iter()
             .chain(gateway)

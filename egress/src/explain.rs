@@ -19,6 +19,7 @@ use crate::health::Health;
 use crate::lease::Agent;
 use crate::placements::{Host, Placements};
 use crate::routes::Routes;
+use crate::sandboxes::Sandboxes;
 use crate::status::AddressStates;
 use crate::traffic::Traffic;
 
@@ -49,6 +50,7 @@ pub struct Explainer<'a> {
     pub agents: &'a BTreeMap<Name, Agent>,
     pub routes: &'a Routes,
     pub floating: &'a FloatingMap,
+    pub sandboxes: &'a Sandboxes,
     pub peer_ranges: &'a [IpNet],
     pub health: &'a Health,
     pub states: &'a AddressStates,
@@ -91,9 +93,37 @@ impl Explainer<'_> {
         v1::PodEgress {
             node: pod.node.to_string(),
             egress,
-            selection: pod.why.clone(),
+            selection: pod.why.clone() + &self.describe_wait(pod).unwrap_or_default(),
             paths,
         }
+    }
+
+    /// A sentence, after a space, if the Pod's Node may hold back its outbound connections.
+    fn describe_wait(&self, pod: &PodSelection) -> Option<String> {
+        let node = &pod.node;
+        if !self.routes.is_connected(node) {
+            let is_closed = self.cluster.reach.has_egresses || self.placements.has_floating_pools;
+            return (is_closed && self.agents.contains_key(node)).then(|| {
+                format!(" If it has started since the agent on Node {node} was last connected, its outbound connections wait.")
+            });
+        }
+
+        let waiting = self.sandboxes.list_waiting(node);
+        if let Some(address) = pod
+            .addresses
+            .iter()
+            .find(|address| waiting.contains(address))
+        {
+            return Some(format!(
+                " Its outbound connections wait: the agent on Node {node} cannot tell yet that the interface \
+                 with {address} is this Pod's."
+            ));
+        }
+        let address = waiting.first().filter(|_| pod.addresses.is_empty())?;
+        Some(format!(
+            " Its outbound connections may wait: it has no known IP, and Node {node} holds back those of \
+             {address}. Check the agent's --cni-results-dir."
+        ))
     }
 
     /// The path to a destination, or else the default path and then those for particular

@@ -49,6 +49,8 @@ struct Change {
 #[derive(Default)]
 pub struct FloatingMap {
     targets: BTreeMap<IpAddr, Target>,
+    /// The Nodes of those.
+    nodes: BTreeSet<Name>,
     /// 0 for an empty map. Another release may hash differently, which costs one whole map.
     digest: u64,
     changes: VecDeque<Change>,
@@ -58,6 +60,11 @@ impl FloatingMap {
     /// Returns the Nodes of the targets that have changed.
     pub fn replace(&mut self, targets: BTreeMap<IpAddr, Target>) -> BTreeSet<Name> {
         let before = std::mem::replace(&mut self.targets, targets);
+        self.nodes = self
+            .targets
+            .values()
+            .map(|target| target.node.clone())
+            .collect();
         let added = self
             .targets
             .keys()
@@ -84,6 +91,10 @@ impl FloatingMap {
         self.changes
             .drain(..self.changes.len().saturating_sub(CHANGES_MAX));
         nodes
+    }
+
+    pub fn has_node(&self, node: &Name) -> bool {
+        self.nodes.contains(node)
     }
 
     pub fn digest(&self) -> u64 {

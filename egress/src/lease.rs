@@ -346,6 +346,15 @@ impl Agent {
                     .is_some_and(|held| held.contains(&address)))
     }
 
+    /// Its report of an IP, if no valid lease backs that and this leader has not assigned the IP. Such
+    /// an epoch proves nothing if the ledger has gone back.
+    pub fn find_lapsed_claim(&self, address: IpAddr) -> Option<&v1::CarriedAddress> {
+        let reported = self.carried.get(&address);
+        reported.filter(|hosted| {
+            hosted.epoch != 0 && !hosted.is_leased && !self.assignments.contains_key(&address)
+        })
+    }
+
     /// Whether it reports an IP in another epoch, although it is no longer assigned that IP.
     pub fn has_stale_placement(&self, address: IpAddr, epoch: u64) -> bool {
         let is_kept =

@@ -68,6 +68,7 @@ mod replica_nodes;
 mod responder;
 mod routed_pod;
 mod routes;
+mod sandboxes;
 mod sessions;
 mod skew;
 mod status;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
 use holdfast_bridge::gateway::{Notice, SpeakerConfig, Update};
+use holdfast_k8s_selection::NodeSandboxes;
 use holdfast_k8s_status::Realisation;
 use holdfast_statemachine::attachment::PutAgent;
 use holdfast_statemachine::{Action, Millis, Name};
@@ -75,6 +76,8 @@ pub enum Output {
     Propose(Rows, Box<Action>),
     /// The state of each IP of each Egress.
     Status(BTreeMap<(Name, IpAddr), Realisation>),
+    /// The sandboxes of a Node have changed.
+    Sandboxes(Name, NodeSandboxes),
     Notice(Notice),
     /// The reason why no egress IP could fail over now.
     FailoverBlocker(Option<String>),

@@ -31,6 +31,7 @@ pub struct Placements {
     pub ranges: Vec<(PoolId, IpNet)>,
     /// The CIDRs of ExternalIPPools that the agents fence.
     pub fenced: Vec<IpNet>,
+    pub has_floating_pools: bool,
     pub exclusions: BTreeMap<Name, BTreeSet<Name>>,
     /// The destinations and the balance of each Egress that has any.
     pub steering: BTreeMap<Name, Steering>,
@@ -193,6 +194,10 @@ impl Placements {
                 .collect(),
             pools: pools.collect(),
             ranges: ranges.collect(),
+            has_floating_pools: tables
+                .pools()
+                .keys()
+                .any(|pool| ledger.is_floating_pool(pool)),
             fenced: list_fenced_cidrs(ledger, |_| true),
             exclusions: ledger
                 .exclusions()
@@ -265,6 +270,16 @@ impl Placements {
                 .map(|item| item.address.to_string())
                 .collect(),
             named_pools: self.pools.iter().map(|pool| pool.message.clone()).collect(),
+            selectors: Some(v1::topology::Selectors {
+                has_egresses: cluster.reach.has_egresses,
+                has_floating_pools: self.has_floating_pools,
+            }),
+            unselected_namespaces: cluster
+                .reach
+                .unselected_namespaces
+                .iter()
+                .map(Name::to_string)
+                .collect(),
         }
     }
 

@@ -89,11 +89,18 @@ impl RoutedPod {
             .chain([&self.selection.node])
     }
 
-    pub fn to_route(&self, address: IpAddr, balancer: &Balancer) -> v1::PodRoute {
+    /// The traffic for an exit that `is_open` refuses is dropped.
+    pub fn to_route(
+        &self,
+        address: IpAddr,
+        balancer: &Balancer,
+        is_open: impl Fn(&Exit) -> bool,
+    ) -> v1::PodRoute {
         let way = |egress: Option<&Name>| {
             let mut way = v1::DestinationRoute::default();
             way.egress.extend(egress.map(Name::as_str));
-            if let Some(exit) = egress.and_then(|it| self.find_path(it)?.exit.as_ref()) {
+            let exit = egress.and_then(|it| self.find_path(it)?.exit.as_ref());
+            if let Some(exit) = exit.filter(|exit| is_open(exit)) {
                 way.source = exit.address.to_string();
                 way.egress_node = exit.node.to_string();
                 way.realised = exit.is_hosted;
@@ -139,6 +146,8 @@ impl RoutedPod {
             port_block,
             shared_block,
             by_destination: by_destination.collect(),
+            sandbox: self.selection.sandbox.to_string(),
+            lacks_sandbox: self.selection.lacks_sandbox,
         }
     }
 }
@@ -169,6 +178,8 @@ pub fn parse_selection(route: &v1::PodRoute) -> PodAddress {
         by_destination: by_destination.collect(),
         is_orphan: false,
         name: None,
+        sandbox: route.sandbox.as_str().into(),
+        lacks_sandbox: route.lacks_sandbox,
     }
 }
 

@@ -35,6 +35,8 @@ pub struct Routes {
     is_listed: bool,
     /// For each Node that has had all of its routes, the Pods that have changed since.
     unsent: HashMap<Name, BTreeSet<IpAddr>>,
+    /// For each of those, the order that has completed them.
+    lists_sent: HashMap<Name, u64>,
     changed_nodes: BTreeSet<Name>,
     /// For each Node that acknowledges orders, the unacknowledged Pods with their order numbers.
     unapplied: HashMap<Name, BTreeMap<IpAddr, u64>>,
@@ -54,6 +56,9 @@ pub struct Routes {
     reported: HashSet<Name>,
     /// The Nodes that have sent this leader any report.
     known_agents: HashSet<Name>,
+    /// For each Egress Node, the IPs of ended Pods whose routes it may still have, with their egress
+    /// IPs. It knows a Pod only by its IP, and would give those to the next one.
+    leftovers: HashMap<Name, BTreeMap<IpAddr, BTreeSet<IpAddr>>>,
 }
 
 #[derive(Default)]
@@ -88,6 +93,13 @@ impl Routes {
         });
         self.update_indexes(address, false);
         let before = self.pods.remove(&address);
+        if let Some(ended) = before
+            .as_ref()
+            .filter(|it| pod.as_ref().is_none_or(|pod| pod.uid != it.selection.uid))
+        {
+            self.record_leftovers(address, &ended.to_route(address, &self.balancer, |_| true));
+        }
+
         let now = pod.map(|pod| RoutedPod::new(pod, before.as_ref()));
         let [had, has] =
             [&before, &now].map(|pod| pod.as_ref().map(RoutedPod::source_ips).unwrap_or_default());
@@ -100,6 +112,63 @@ impl Routes {
             self.pods.insert(address, now);
         }
         self.update_indexes(address, true);
+    }
+
+    fn record_leftovers(&mut self, address: IpAddr, ended: &v1::PodRoute) {
+        let others = ended
+            .by_destination
+            .iter()
+            .map(|it| (&it.egress_node, &it.source));
+        for (node, source) in others.chain([(&ended.egress_node, &ended.source)]) {
+            if let Ok(source) = source.parse()
+                && *node != ended.node
+            {
+                let of_node = self.leftovers.entry(node.into()).or_default();
+                of_node.entry(address).or_default().insert(source);
+            }
+        }
+    }
+
+    /// Whether an exit's Node may translate a Pod IP to another egress IP.
+    fn has_leftover(&self, address: IpAddr, exit: &Exit) -> bool {
+        let sources = self
+            .leftovers
+            .get(&exit.node)
+            .and_then(|of_node| of_node.get(&address));
+        sources.is_some_and(|sources| sources.iter().any(|source| *source != exit.address))
+    }
+
+    /// Opens the way for the Pods whose predecessors' routes a Node has replaced by now.
+    fn remove_leftovers(&mut self, node: &Name, applied: u64) {
+        let (Some(unsent), Some(unapplied)) = (self.unsent.get(node), self.unapplied.get(node))
+        else {
+            return;
+        };
+        if self
+            .lists_sent
+            .get(node)
+            .is_none_or(|number| applied < *number)
+        {
+            return;
+        }
+
+        let leftovers = self.leftovers.remove(node).unwrap_or_default();
+        let (kept, replaced): (BTreeMap<_, _>, BTreeMap<_, _>) = leftovers
+            .into_iter()
+            .partition(|(address, _)| unsent.contains(address) || unapplied.contains_key(address));
+        if !kept.is_empty() {
+            self.leftovers.insert(node.clone(), kept);
+        }
+
+        for address in replaced.into_keys() {
+            let Some(pod) = self.pods.get(&address) else {
+                continue;
+            };
+            if let Some(unsent) = self.unsent.get_mut(&pod.selection.node) {
+                unsent.insert(address);
+                self.changed_nodes.insert(pod.selection.node.clone());
+            }
+        }
     }
 
     /// A Pod that was deleted by force keeps the Egresses that it had.
@@ -205,6 +274,14 @@ impl Routes {
                     self.previous_sources.insert(key, (source, block));
                 }
             }
+            let has_ended = self
+                .pods
+                .get(&address)
+                .map_or(self.is_listed, |it| *it.selection.uid != *route.pod_uid);
+            if is_local && has_ended {
+                self.record_leftovers(address, &route);
+            }
+
             let is_selected = !route.egress.is_empty() || !route.by_destination.is_empty();
             let is_this_orphan =
                 |it: &PodAddress| it.is_orphan && it.node == *node && *it.uid == *route.pod_uid;
@@ -450,6 +527,7 @@ impl Routes {
             applied.extend(self.pods_by_node.get(node));
         }
         self.record_programmed(node, applied);
+        self.remove_leftovers(node, number);
     }
 
     /// Remembers where a Node sends the traffic of those of these Pods whose routes it has applied.
@@ -530,6 +608,7 @@ impl Routes {
     /// The Node's next order will have all of its routes.
     pub fn reset_node(&mut self, node: &Name) {
         self.unsent.remove(node);
+        self.lists_sent.remove(node);
         self.unapplied.remove(node);
         self.unconfirmed.remove(node);
         self.digests.remove(node);
@@ -556,6 +635,9 @@ impl Routes {
                 .flat_map(BTreeMap::keys),
         );
         order.all_routes = is_complete && digests.is_none();
+        if is_complete {
+            self.lists_sent.insert(node.clone(), order.number);
+        }
 
         let mut unchanged = Vec::new();
         for address in addresses {
@@ -563,7 +645,8 @@ impl Routes {
                 .pods
                 .get(&address)
                 .filter(|pod| pod.nodes().any(|it| it == node));
-            let route = pod.map(|pod| pod.to_route(address, &self.balancer));
+            let is_open = |exit: &Exit| exit.node == *node || !self.has_leftover(address, exit);
+            let route = pod.map(|pod| pod.to_route(address, &self.balancer, is_open));
             let is_unchanged =
                 digests
                     .as_mut()
@@ -594,7 +677,11 @@ impl Routes {
     }
 
     pub fn build_route(&self, address: IpAddr) -> Option<v1::PodRoute> {
-        Some(self.pods.get(&address)?.to_route(address, &self.balancer))
+        Some(
+            self.pods
+                .get(&address)?
+                .to_route(address, &self.balancer, |_| true),
+        )
     }
 
     /// Adds a Pod to the indexes or removes it, and marks its route as unsent for the affected

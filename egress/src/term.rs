@@ -412,6 +412,7 @@ impl Term {
             }
             Output::Status(states) => *unpublished = Some(states),
             Output::PodRangeWarning(text) => self.gateway.view.publish_pod_range_warning(text),
+            Output::Sandboxes(node, sandboxes) => self.gateway.view.put_sandboxes(node, sandboxes),
             Output::Notice(notice) => self.gateway.view.notify(notice),
             Output::FailoverBlocker(why) => self.gateway.set_failover_blocker(why),
         }

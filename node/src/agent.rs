@@ -47,10 +47,10 @@ impl Options {
     pub const DATA_DIR: &str = Directory::DEFAULT;
 }
 
-/// Removes the Egress gateway's state from the kernel. Fails while an agent is running.
-pub fn cleanup(run_dir: &Path) -> io::Result<()> {
+/// Removes the Egress gateway's state from the kernel, and its checkpoint. Fails while an agent is running.
+pub fn cleanup(run_dir: &Path, data_dir: &Path) -> io::Result<()> {
     let _alone = DirectoryLock::acquire(run_dir, "boot")?;
-    egress::cleanup(run_dir)
+    egress::cleanup(run_dir, &Directory(data_dir.to_owned()))
 }
 
 /// Removes the networks, so that the runtime returns to the Node's other ones. Fails while an agent
@@ -84,12 +84,22 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
         run_dir,
         add_wait,
         installation,
-        mut gateway,
+        gateway,
         metrics_listen,
     } = options;
 
-    holdfast_listener::raise_open_files();
     let machine = DirectoryLock::acquire(&data_dir, "machine")?;
+    let directory = Directory(data_dir.clone());
+
+    // After a reboot the kubelet starts Pods beside the agent, so this comes before all else.
+    let mut gateway = gateway.map(|options| {
+        (
+            ColdStart::close(&node, &options, directory.clone()),
+            options,
+        )
+    });
+
+    holdfast_listener::raise_open_files();
     let identity = machine.id.clone() + &read_product_uuid();
     let boot = DirectoryLock::acquire_boot(&run_dir, &data_dir, &identity)?;
     let agent = AgentId {
@@ -98,13 +108,14 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
         boot: boot.id.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
-    let node = agent.node.clone();
-    let directory = Directory(data_dir);
     let controller = Arc::new(Controller::new(replicas, agent)?);
-    let cold_start = || ColdStart::open(node.clone(), directory.clone());
+    if let Some((cold_start, _)) = &mut gateway {
+        cold_start.set_boot(&boot.id);
+    }
 
-    if let Some(options) = gateway.take_if(|_| installation.task == Task::Uninstall) {
-        remove_gateway(options, &controller, &run_dir, cold_start()?).await?;
+    if let Some((cold_start, options)) = gateway.take_if(|_| installation.task == Task::Uninstall) {
+        release_ips(options, &controller, &run_dir, cold_start).await?;
+        egress::cleanup(&run_dir, &directory)?;
     }
     if gateway.is_none() {
         ColdStart::remove_checkpoint(&directory)?;
@@ -142,7 +153,7 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
 
     let gateway = gateway.zip(health.gateway.clone());
     let until_stopped = async {
-        let Some((options, state)) = gateway else {
+        let Some(((cold_start, options), state)) = gateway else {
             stop.await;
             return Ok(());
         };
@@ -155,7 +166,7 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
             options,
             controller.clone(),
             run_dir,
-            cold_start()?,
+            cold_start,
             state,
             stop,
         )
@@ -183,8 +194,8 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
     }
 }
 
-/// Stops the gateway without a restart lease, and removes it from the kernel.
-async fn remove_gateway(
+/// Stops the gateway without a restart lease.
+async fn release_ips(
     options: GatewayOptions,
     controller: &Arc<Controller>,
     run_dir: &Path,
@@ -199,8 +210,7 @@ async fn remove_gateway(
         Arc::default(),
         give_up,
     )
-    .await?;
-    egress::cleanup(run_dir)
+    .await
 }
 
 /// Binds the two sockets of the CNI plugin, in place of those that a previous agent has left.

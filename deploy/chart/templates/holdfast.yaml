@@ -209,6 +209,8 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
     {{- with $gateway.agents }}
       {{- $_ := set $container "env" (append $container.env .env) }}
       {{- $_ := set $container.securityContext.capabilities "add" .add }}
+      {{- $_ := set $container "volumeMounts" (append $container.volumeMounts .volumeMounts) }}
+      {{- $_ := set $pod "volumes" (append $pod.volumes .volumes) }}
       {{- $_ := set $pod "terminationGracePeriodSeconds" .terminationGracePeriodSeconds }}
     {{- end }}
     {{- if not $values.agent.ipam }}

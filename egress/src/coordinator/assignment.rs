@@ -268,6 +268,7 @@ impl Coordinator {
             placements,
             agents: &self.sessions.agents,
             floating: &self.floating,
+            sandboxes: &self.sandboxes,
             peer_ranges: &self.peer_ranges,
             routes,
             health,

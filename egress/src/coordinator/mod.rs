@@ -48,6 +48,7 @@ use crate::placements::{Placements, build_floating_targets, list_peer_ranges};
 use crate::ports::SharedPorts;
 use crate::readiness::Readiness;
 use crate::routes::Routes;
+use crate::sandboxes::Sandboxes;
 use crate::sessions::Sessions;
 use crate::status::AddressStates;
 use crate::topology::Topology;
@@ -113,6 +114,7 @@ pub struct Coordinator {
     /// As in `PodRanges`. `None` until the bridge has listed them.
     pod_ranges: Option<Vec<IpNet>>,
     routes: Routes,
+    sandboxes: Sandboxes,
     shared_ports: BTreeMap<IpAddr, SharedPorts>,
     states: AddressStates,
     traffic: Traffic,
@@ -201,6 +203,7 @@ impl Coordinator {
             peer_ranges: list_peer_ranges(ledger),
             pod_ranges: None,
             routes,
+            sandboxes: Sandboxes::default(),
             shared_ports: BTreeMap::new(),
             states: AddressStates::default(),
             traffic: Traffic::default(),
@@ -338,6 +341,11 @@ impl Coordinator {
         self.placements = Placements::with_floating_ips(ledger, self.cluster.as_ref(), &floating);
         self.sessions.read_floating_settings(ledger);
         self.read_targets = build_floating_targets(&floating);
+        for ip in floating.iter().filter(|ip| ip.obstacle.is_none()) {
+            self.read_targets.entry(ip.address).and_modify(|target| {
+                target.pod_ip = self.sandboxes.find_pod_ip(ip.address, target);
+            });
+        }
         self.ledger_copy = LedgerCopy::JustRead;
 
         let peer_ranges = list_peer_ranges(ledger);
@@ -399,6 +407,8 @@ impl Coordinator {
             self.sessions
                 .witnesses
                 .forget_deleted_nodes(&self.placements);
+            self.sandboxes
+                .retain(|node| self.placements.nodes.contains_key(node));
             self.is_round_due |= self
                 .cluster
                 .as_ref()

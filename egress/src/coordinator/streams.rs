@@ -9,8 +9,8 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 use ipnet::IpNet;
 
-use super::Coordinator;
 use super::stream_state::Stream;
+use super::{Coordinator, LedgerCopy};
 use crate::floating_map::Mappings;
 use crate::lease::{Agent, IDLE_HEARTBEAT_INTERVAL, Identity};
 use crate::messages::{Hello, Output, Proposal, Rows, StreamOutput};
@@ -189,6 +189,9 @@ impl Coordinator {
         // COMPAT(0.7.0): afterwards, every agent without a version is unsupported.
         if self.streams.get(node).is_some_and(|open| !open.has_version) {
             flag_unsupported_agent(&mut report, &extension);
+            // It reports no sandboxes, and also the epochs of IPs for which it would not probe.
+            extension.sandboxes.get_or_insert_default();
+            extension.earlier_epochs.clear();
         }
 
         let stop = self.plan_stop(node, &mut report, &extension, is_pod_running, now);
@@ -205,6 +208,9 @@ impl Coordinator {
         }
         self.admit_egress_nodes_named_in_routes(node, &report.routes, now);
         self.record_routes(node, &mut report);
+        if let Some(sandboxes) = extension.sandboxes.take() {
+            self.record_sandboxes(node, sandboxes);
+        }
         self.record_used_ports(node, &report);
         self.emit_new_warnings(node, &report);
         self.traffic.handle_report(node, &mut report);
@@ -263,6 +269,19 @@ impl Coordinator {
         if let Some(stream) = self.streams.get_mut(node) {
             stream.topology.handle_report(&report.topology_digests);
             stream.floating_digest = stream.floating_digest.or(report.floating_digest);
+        }
+    }
+
+    fn record_sandboxes(&mut self, node: &Name, reported: v1::Sandboxes) {
+        let Some(sandboxes) = self.sandboxes.handle_report(node, reported) else {
+            return;
+        };
+        self.outputs
+            .push(Output::Sandboxes(node.clone(), sandboxes));
+
+        // The ledger has the Pod IP that applies without a record.
+        if self.floating.has_node(node) {
+            self.ledger_copy = LedgerCopy::Stale;
         }
     }
 
@@ -399,6 +418,7 @@ impl Coordinator {
         let awaits_pods = self
             .cluster
             .as_ref()
+            .filter(|_| self.states.is_initialized())
             .map(|_| self.nodes_awaiting_pods.contains(node))
             .filter(|awaits| Some(*awaits) != stream.awaits_pods);
         let bgp = self.bgp.unsent_config(node);
@@ -454,6 +474,8 @@ impl Coordinator {
                 stream.floating_digest = Some(self.floating.digest());
             }
 
+            // An agent that lacks a selected Pod's route would take its link for another Pod's.
+            let awaits_pods = awaits_pods.filter(|_| !self.routes.has_unsent(node));
             order.awaits_pods = awaits_pods;
             order.bgp = bgp.inspect(|_| self.bgp.mark_sent(node));
             stream.awaits_pods = awaits_pods.or(stream.awaits_pods);

@@ -299,7 +299,11 @@ impl Sessions {
         }
 
         // Only a new assignment can give an IP a second host, so only that has to wait.
-        if !agent.was_assigned(item.address, item.assignment.epoch) {
+        let is_in_doubt = agent.find_lapsed_claim(item.address).is_some_and(|claim| {
+            self.witnesses.has_unconfirmed_set()
+                || (!claim.is_probed && inputs.unreported.is_some())
+        });
+        if is_in_doubt || !agent.was_assigned(item.address, item.assignment.epoch) {
             let other_holder = inputs
                 .holders_of(item.address)
                 .iter()

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_k8s_objects::Node;
+use holdfast_k8s_selection::Reach;
 use holdfast_statemachine::{Name, address};
 use ipnet::IpNet;
 
@@ -24,6 +25,8 @@ pub struct Cluster {
     /// The value of `holdfast.dev/static-node` by Egress: the only Node that may host a static
     /// egress IP. Invalid Node names are kept, so that no Node matches.
     pub static_nodes: BTreeMap<Name, Name>,
+    /// The Pods that the Egresses could select.
+    pub reach: Reach,
 }
 
 /// One Node.
@@ -46,6 +49,7 @@ pub struct ClusterParts {
     services: Vec<IpNet>,
     static_nodes: BTreeMap<Name, Name>,
     cni_ranges: BTreeSet<IpNet>,
+    reach: Reach,
     has_changed: bool,
 }
 
@@ -113,6 +117,12 @@ impl ClusterParts {
         self.cni_ranges = ranges;
     }
 
+    /// Replaces the reach of the Egresses.
+    pub fn put_reach(&mut self, reach: Reach) {
+        self.has_changed |= self.reach != reach;
+        self.reach = reach;
+    }
+
     /// Sets or clears the value of an Egress's `holdfast.dev/static-node` annotation.
     pub fn put_static_node(&mut self, egress: &Name, node: Option<&Name>) {
         let before = match node {
@@ -146,6 +156,7 @@ impl ClusterParts {
             networks: networks.into_iter().collect(),
             services: services.into_iter().collect(),
             static_nodes: self.static_nodes.clone(),
+            reach: self.reach.clone(),
         }
     }
 }

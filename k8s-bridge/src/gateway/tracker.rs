@@ -11,7 +11,7 @@ use holdfast_k8s_objects::opaque_fields::OpaqueFields;
 use holdfast_k8s_objects::steering::Steering;
 use holdfast_k8s_objects::{AppliedTo, Egress, Kind, Object, ObjectMeta, Pod};
 use holdfast_k8s_preflight::CniSettings;
-use holdfast_k8s_selection::{PodSelection, Rule, RunningPod, Selection};
+use holdfast_k8s_selection::{NodeSandboxes, PodSelection, Rule, RunningPod, Selection};
 use holdfast_k8s_translate::{self as translate, annotations};
 use holdfast_statemachine::command::{Labels, ObjectId};
 use holdfast_statemachine::row::CreationKey;
@@ -106,7 +106,7 @@ impl Tracker {
             .update_queries(self.source, |queries| queries.reader = Some(reader));
 
         let mut revision = self.ledger.revision();
-        let mut subscribed = self.view.watch_new_subscribers();
+        let mut subscribed = self.view.watch_subscriber();
         let mut polled_ranges = poll_pod_ranges(client.clone()).boxed();
         let mut pod_ranges = None;
         let mut polled_settings = poll_cni_settings(client.clone()).boxed();
@@ -139,8 +139,8 @@ impl Tracker {
                 Ok(()) = revision.changed() => {}
                 Ok(()) = subscribed.changed() => {}
             }
-            // The ledger goes first, or a deleted Pod could be forgotten before its attachment is
-            // known.
+            // The Pods go last, or a deleted one could be forgotten before its attachment or its
+            // sandbox is known.
             revision.mark_unchanged();
             let (now, is_importing) = self.ledger.read(|ledger| {
                 (
@@ -149,6 +149,10 @@ impl Tracker {
                 )
             });
             after = self.read_changes(after, now).await;
+            for (node, sandboxes) in self.view.take_sandboxes(self.source) {
+                self.selection.put_sandboxes(&node, sandboxes);
+                consume_budget().await;
+            }
             for watch_event in batch {
                 self.handle_watch_event(watch_event);
                 consume_budget().await;
@@ -267,6 +271,10 @@ impl Tracker {
     }
 
     fn send_update(&mut self) {
+        if let Some(reach) = self.selection.take_reach() {
+            self.cluster.put_reach(reach);
+        }
+
         let pods = self.selection.take_changes();
         let awaited = self.selection.take_awaited();
         let change = Update {
@@ -420,6 +428,8 @@ impl Tracker {
                 Kind::Namespace => self.selection.delete_namespace(&key.name),
                 Kind::Node => {
                     self.cluster.delete_node(&key.name);
+                    self.selection
+                        .put_sandboxes(&key.name, NodeSandboxes::new());
                     self.view.put_network_state(self.source, &key.name, false);
                 }
                 Kind::Pod => {
@@ -503,6 +513,7 @@ impl Tracker {
                 .filter_map(|it| address::parse(&it.ip).ok())
                 .collect(),
             needs_sandbox: pod.status.needs_sandbox,
+            sandbox: pod.status.sandbox_changed_at.clone().unwrap_or_default(),
             is_terminating: pod.metadata.deletion_timestamp.is_some(),
             created: created_at(&pod.metadata),
         };

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_k8s_selection::{PodAddress, PodSelection};
+use holdfast_k8s_selection::{NodeSandboxes, PodAddress, PodSelection};
 use holdfast_k8s_status::{Realisation, Realisations};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::owner_kind::parse_floating_owner;
@@ -87,6 +87,9 @@ struct Subscription {
     /// The Nodes whose CNI says that it is not ready, and whether the subscriber has had them.
     unready_networks: BTreeSet<Name>,
     has_unready_networks: bool,
+    /// The subscriber's sandboxes of each Node, and the Nodes for which the source lacks them.
+    sandboxes: BTreeMap<Name, NodeSandboxes>,
+    changed_sandboxes: BTreeSet<Name>,
     cni_verdict: Option<Result<(), String>>,
     pod_ranges: Option<Vec<IpNet>>,
     exclusion_reasons: BTreeMap<Name, String>,
@@ -103,6 +106,9 @@ impl GatewayView {
         subscription.updates = Some(sender);
         subscription.has_unready_networks = false;
         subscription.has_snapshot = false;
+
+        let outdated = std::mem::take(&mut subscription.sandboxes);
+        subscription.changed_sandboxes.extend(outdated.into_keys());
         self.subscribed.send_replace(());
         receiver
     }
@@ -342,8 +348,31 @@ impl GatewayView {
         self.published.subscribe()
     }
 
-    /// Watches for new subscribers.
-    pub(super) fn watch_new_subscribers(&self) -> watch::Receiver<()> {
+    /// Replaces the sandboxes that a Node's agent has reported.
+    pub fn put_sandboxes(&self, node: Name, sandboxes: NodeSandboxes) {
+        let mut subscription = self.subscription.lock();
+        subscription.changed_sandboxes.insert(node.clone());
+        subscription.sandboxes.insert(node, sandboxes);
+        self.subscribed.send_replace(());
+    }
+
+    /// The sandboxes of the Nodes for which this source has not had the latest.
+    pub(super) fn take_sandboxes(&self, source: u64) -> Vec<(Name, NodeSandboxes)> {
+        let mut subscription = self.subscription.lock();
+        if subscription.source != source {
+            return Vec::new();
+        }
+
+        let changed = std::mem::take(&mut subscription.changed_sandboxes);
+        let with_sandboxes = |node: Name| {
+            let sandboxes = subscription.sandboxes.get(&node).cloned();
+            (node, sandboxes.unwrap_or_default())
+        };
+        changed.into_iter().map(with_sandboxes).collect()
+    }
+
+    /// Watches for a new subscriber, and for its sandboxes.
+    pub(super) fn watch_subscriber(&self) -> watch::Receiver<()> {
         self.subscribed.subscribe()
     }
 
@@ -396,6 +425,7 @@ impl Drop for Source {
         subscription.unready_networks.clear();
         subscription.has_unready_networks = false;
         subscription.cni_verdict = None;
+        subscription.changed_sandboxes = subscription.sandboxes.keys().cloned().collect();
         subscription.exclusion_reasons.clear();
         subscription.has_snapshot = false;
     }

@@ -13,6 +13,15 @@ use super::rules::{Rule, Rules};
 /// The Egresses that lose Pods, each with the older Egresses that get them.
 pub type Overlaps = BTreeMap<Name, BTreeSet<Name>>;
 
+/// The Pods that the Egresses could select, whatever their labels are.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reach {
+    /// Whether any Egress has a valid selector.
+    pub has_egresses: bool,
+    /// If so, the Namespaces in which none could select a Pod, ascending.
+    pub unselected_namespaces: Vec<Name>,
+}
+
 /// The key of a label group.
 #[derive(Debug, PartialEq, Eq)]
 pub struct GroupId {
@@ -35,6 +44,8 @@ struct Namespace {
     /// The last known labels. They are kept after the Namespace's deletion while it has Pods.
     labels: Option<Labels>,
     exists: bool,
+    /// The number of rules whose selector matches those labels.
+    rule_count: usize,
     groups: HashMap<Arc<Labels>, LabelGroup>,
 }
 
@@ -99,6 +110,7 @@ impl MatchCache {
 pub struct LabelGroups {
     namespaces: HashMap<Name, Namespace>,
     match_cache: MatchCache,
+    is_reach_taken: bool,
 }
 
 impl LabelGroups {
@@ -140,11 +152,17 @@ impl LabelGroups {
     /// Sets the labels of a Namespace. Returns the Pods whose Egress may have changed.
     pub fn put_namespace(&mut self, name: Name, labels: Labels) -> Vec<Name> {
         let namespace = self.namespaces.entry(name).or_default();
-        namespace.exists = true;
+        self.is_reach_taken &= std::mem::replace(&mut namespace.exists, true);
         if namespace.labels.as_ref() == Some(&labels) {
             return Vec::new();
         }
+
+        let rules = self.match_cache.rules.iter();
+        namespace.rule_count = rules
+            .filter(|rule| rule.namespaces.matches(&labels))
+            .count();
         namespace.labels = Some(labels);
+        self.is_reach_taken = false;
         self.match_cache.rematch_groups(namespace, |_| true)
     }
 
@@ -153,7 +171,7 @@ impl LabelGroups {
         let Some(namespace) = self.namespaces.get_mut(name) else {
             return;
         };
-        namespace.exists = false;
+        self.is_reach_taken &= !std::mem::replace(&mut namespace.exists, false);
         if namespace.groups.is_empty() {
             self.namespaces.remove(name);
         }
@@ -162,21 +180,54 @@ impl LabelGroups {
     /// Replaces the rules of an Egress. Returns the Pods whose Egress may have changed.
     pub fn put_egress(&mut self, name: &Name, rules: Vec<Rule>) -> Vec<Name> {
         let mut pods = Vec::new();
-        for rule in self.match_cache.rules.put(name, rules) {
-            for namespace in self.namespaces.values_mut() {
-                if namespace
+        let previous = self.match_cache.rules.for_egress(name).count();
+
+        for (place, rule) in self
+            .match_cache
+            .rules
+            .put(name, rules)
+            .into_iter()
+            .enumerate()
+        {
+            self.is_reach_taken = false;
+            let step = if place < previous { -1 } else { 1 };
+
+            let is_matched = |namespace: &&mut Namespace| {
+                namespace
                     .labels
                     .as_ref()
                     .is_some_and(|labels| rule.namespaces.matches(labels))
-                {
-                    pods.extend(
-                        self.match_cache
-                            .rematch_groups(namespace, |labels| rule.pods.matches(labels)),
-                    );
-                }
+            };
+            for namespace in self.namespaces.values_mut().filter(is_matched) {
+                namespace.rule_count = namespace.rule_count.saturating_add_signed(step);
+                pods.extend(
+                    self.match_cache
+                        .rematch_groups(namespace, |labels| rule.pods.matches(labels)),
+                );
             }
         }
         pods
+    }
+
+    /// Returns the reach of the rules, or `None` if it is known to be unchanged since the last call.
+    pub fn take_reach(&mut self) -> Option<Reach> {
+        if std::mem::replace(&mut self.is_reach_taken, true) {
+            return None;
+        }
+        if self.match_cache.rules.iter().next().is_none() {
+            return Some(Reach::default());
+        }
+
+        let unselected = self
+            .namespaces
+            .iter()
+            .filter(|(_, it)| it.exists && it.rule_count == 0);
+        let mut names: Vec<Name> = unselected.map(|(name, _)| name.clone()).collect();
+        names.sort_unstable();
+        Some(Reach {
+            has_egresses: true,
+            unselected_namespaces: names,
+        })
     }
 
     /// The rules of all Egresses.

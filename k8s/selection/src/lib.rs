@@ -7,6 +7,7 @@
 //! | `groups` | caches that result for all Pods of a Namespace with the same labels |
 //! | `pod_counts` | counts selected Pods per Egress, and those without an IP per Node |
 //! | `pod_selection` | explains which Egress selects a Pod, or why none does |
+//! | `sandboxes` | holds the Pod IPs that the Nodes' agents have found |
 //! | `selection` | maps Pod IPs to Egresses, and computes incremental updates |
 
 mod groups;
@@ -14,13 +15,15 @@ mod pod_counts;
 mod pod_selection;
 mod precedence;
 mod rules;
+mod sandboxes;
 mod selection;
 
 #[cfg(test)]
 mod tests;
 
-pub use groups::Overlaps;
+pub use groups::{Overlaps, Reach};
 pub use pod_selection::PodSelection;
 pub use precedence::ByDestination;
 pub use rules::Rule;
+pub use sandboxes::NodeSandboxes;
 pub use selection::{PodAddress, RunningPod, Selection, is_floating_owner};

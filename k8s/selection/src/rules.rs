@@ -67,6 +67,11 @@ impl Rules {
         self.by_egress.keys()
     }
 
+    /// All rules.
+    pub fn iter(&self) -> impl Iterator<Item = &Rule> {
+        self.by_egress.values().flatten().map(Arc::as_ref)
+    }
+
     /// Whether an Egress has rules.
     pub fn contains_egress(&self, egress: &Name) -> bool {
         self.by_egress.contains_key(egress)

@@ -8,11 +8,12 @@ use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Labels;
 use holdfast_statemachine::owner_kind::parse_floating_owner;
 
-use super::groups::{GroupId, LabelGroups, Overlaps};
+use super::groups::{GroupId, LabelGroups, Overlaps, Reach};
 use super::pod_counts::{PodCounts, SelectedPod};
 use super::pod_selection::{PodSelection, explain};
 use super::precedence::{ByDestination, Winners};
 use super::rules::Rule;
+use super::sandboxes::{NodeSandboxes, Sandboxes};
 
 /// The Egress of a Pod that asks for a floating IP, where it has no other. It has no IP, so the
 /// traffic is dropped until the Pod's Node hosts the floating one.
@@ -42,6 +43,10 @@ pub struct PodAddress {
     pub is_orphan: bool,
     /// The Pod's Namespace and name, if the watch has reported the Pod.
     pub name: Option<(Name, Name)>,
+    /// As in [`RunningPod::sandbox`].
+    pub sandbox: Name,
+    /// Whether neither the kubelet nor an attachment says that a running sandbox has this IP.
+    pub lacks_sandbox: bool,
 }
 
 /// A scheduled Pod that does not use the host network.
@@ -59,6 +64,8 @@ pub struct RunningPod {
     pub addresses: Vec<IpAddr>,
     /// Whether its kubelet is about to create a sandbox, which may get other addresses.
     pub needs_sandbox: bool,
+    /// A text that changes when the kubelet reports another sandbox.
+    pub sandbox: Name,
     /// Whether it has a `deletionTimestamp`.
     pub is_terminating: bool,
     /// The creation time, in seconds since the Unix epoch.
@@ -69,7 +76,7 @@ pub struct RunningPod {
 struct Member {
     pod: RunningPod,
     group: GroupId,
-    /// Whether it is kept only for its attachments.
+    /// Whether it is kept only for its attachments or its sandbox.
     is_deleted: bool,
 }
 
@@ -86,6 +93,9 @@ pub struct Selection {
     /// The Pod to which an address is attached, and the reverse.
     attached: HashMap<IpAddr, Name>,
     attached_to: BTreeSet<(Name, IpAddr)>,
+    sandboxes: Sandboxes,
+    /// The UID of each static Pod, by the one that its runtime knows.
+    static_uids: HashMap<Name, Name>,
     /// The Node of each attachment whose Pod the first list did not have.
     orphans: HashMap<IpAddr, Name>,
     /// The published addresses as of the last `take_changes`, and the ones that may be out of date.
@@ -156,6 +166,8 @@ impl Selection {
     pub fn put_pod(&mut self, mut pod: RunningPod, labels: Labels) {
         pod.addresses.shrink_to_fit();
         let uid = pod.uid.clone();
+        self.static_uids
+            .extend(static_pod::hash(&uid).map(|hash| (hash.into(), uid.clone())));
         self.remove_claims(&uid);
         self.claims
             .extend(pod.addresses.iter().map(|address| (*address, uid.clone())));
@@ -181,16 +193,21 @@ impl Selection {
     }
 
     /// Removes a deleted or terminated Pod. It may still send traffic, so it keeps the addresses of
-    /// its attachments.
+    /// its attachments and its sandbox.
     pub fn delete_pod(&mut self, uid: &Name) {
         self.remove_claims(uid);
         self.counts.put(uid, None);
-        let is_attached = self.attachments(uid).next().is_some();
+        let running: Vec<IpAddr> = self.list_running_ips(uid).collect();
         let Some(member) = self.members.get_mut(uid) else {
             return;
         };
         member.is_deleted = true;
-        if !is_attached {
+        self.dirty.extend(&running);
+
+        if running.is_empty() {
+            if let Some(hash) = static_pod::hash(uid) {
+                self.static_uids.remove(hash);
+            }
             self.groups.remove_pod(uid, &member.group);
             self.members.remove(uid);
             self.selected_floating.remove(uid);
@@ -221,6 +238,29 @@ impl Selection {
             self.update_pod_counts(&uid);
             self.attached.insert(address, uid);
         }
+    }
+
+    /// Replaces the sandboxes of a Node.
+    pub fn put_sandboxes(&mut self, node: &Name, sandboxes: NodeSandboxes) {
+        for (address, runtime_uid) in self.sandboxes.put(node, sandboxes) {
+            self.dirty.insert(address);
+            let Some(member) = self.find_by_runtime_uid(&runtime_uid) else {
+                continue;
+            };
+
+            let uid = member.pod.uid.clone();
+            if member.is_deleted {
+                self.delete_pod(&uid);
+            } else {
+                self.update_pod_counts(&uid);
+            }
+        }
+    }
+
+    /// Returns the reach of the Egresses, or `None` if it is known to be unchanged since the last
+    /// call.
+    pub fn take_reach(&mut self) -> Option<Reach> {
+        self.groups.take_reach()
     }
 
     /// Marks the attached addresses whose Pods are missing from the complete list. Their containers
@@ -305,7 +345,7 @@ impl Selection {
             .addresses
             .iter()
             .copied()
-            .chain(self.attachments(&pod.uid))
+            .chain(self.list_running_ips(&pod.uid))
             .collect();
         let addresses = claimed
             .into_iter()
@@ -357,6 +397,7 @@ impl Selection {
         let placeholder = || self.is_floating(uid).then(|| FLOATING_PLACEHOLDER.into());
         let egress = default.clone().or_else(placeholder);
         let by_destination = by_destination.clone();
+        let is_reported = !pod.needs_sandbox && pod.addresses.contains(&address);
         Some(PodAddress {
             node: pod.node.clone(),
             uid: share_runtime_uid(uid),
@@ -364,6 +405,8 @@ impl Selection {
             by_destination,
             is_orphan: false,
             name: Some((pod.namespace.clone(), pod.name.clone())),
+            sandbox: pod.sandbox.clone(),
+            lacks_sandbox: !is_reported && self.attached.get(&address) != Some(uid),
         })
     }
 
@@ -374,20 +417,51 @@ impl Selection {
             Some(uid) if self.members.contains_key(uid) || !self.orphans.contains_key(&address) => {
                 Some(uid)
             }
-            orphan => self.owner_by_pod_status(address).or(orphan),
+            orphan => self.find_reported_owner(address).or(orphan),
         }
     }
 
-    /// Among the Pods whose status reports an address, prefers one that is not terminating, and
-    /// then the newest.
-    fn owner_by_pod_status(&self, address: IpAddr) -> Option<&Name> {
+    /// A Node's record of a sandbox outranks the statuses of its Pods. Of several Nodes' Pods, it
+    /// prefers one that is not deleted or terminating, and then the newest.
+    fn find_reported_owner(&self, address: IpAddr) -> Option<&Name> {
         let claims = self
             .claims
             .range((address, Name::default())..)
             .take_while(|(of, _)| *of == address);
-        let pods = claims.filter_map(|(_, uid)| Some(&self.members.get(uid)?.pod));
-        pods.max_by_key(|pod| (!pod.is_terminating, pod.created))
-            .map(|pod| &pod.uid)
+        let by_status = claims
+            .filter_map(|(_, uid)| self.members.get(uid))
+            .filter(|member| self.sandboxes.find_uid(&member.pod.node, address).is_none());
+
+        let by_record = self
+            .sandboxes
+            .list_holders(address)
+            .filter_map(|(node, uid)| {
+                self.find_by_runtime_uid(uid)
+                    .filter(|member| member.pod.node == *node)
+            });
+        by_status
+            .chain(by_record)
+            .max_by_key(
+                |Member {
+                     pod, is_deleted, ..
+                 }| (!is_deleted, !pod.is_terminating, pod.created, &pod.uid),
+            )
+            .map(|member| &member.pod.uid)
+    }
+
+    fn find_by_runtime_uid(&self, uid: &Name) -> Option<&Member> {
+        let member = self.members.get(uid);
+        member.or_else(|| self.members.get(self.static_uids.get(uid)?))
+    }
+
+    /// The addresses of a Pod's attachments and sandboxes. They may repeat.
+    fn list_running_ips<'a>(&'a self, uid: &'a Name) -> impl Iterator<Item = IpAddr> + 'a {
+        let member = self.members.get(uid).into_iter();
+        let recorded = member.flat_map(|it| {
+            self.sandboxes
+                .list_ips(&it.pod.node, share_runtime_uid(uid))
+        });
+        self.attachments(uid).chain(recorded)
     }
 
     fn attachments(&self, uid: &Name) -> impl Iterator<Item = IpAddr> {
@@ -414,7 +488,7 @@ impl Selection {
             .get(uid)
             .into_iter()
             .flat_map(|member| &member.pod.addresses);
-        let addresses: Vec<IpAddr> = shown.copied().chain(self.attachments(uid)).collect();
+        let addresses: Vec<IpAddr> = shown.copied().chain(self.list_running_ips(uid)).collect();
         self.dirty.extend(addresses);
         self.update_pod_counts(uid);
 
@@ -439,8 +513,9 @@ impl Selection {
                 .applied
                 .clone();
             let may_get_address = pod.addresses.is_empty() || pod.needs_sandbox;
-            let is_awaited =
-                !pod.is_terminating && may_get_address && self.attachments(uid).next().is_none();
+            let is_awaited = !pod.is_terminating
+                && may_get_address
+                && self.list_running_ips(uid).next().is_none();
             Some(SelectedPod {
                 egresses,
                 awaited_on: is_awaited.then(|| pod.node.clone()),

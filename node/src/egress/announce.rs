@@ -53,6 +53,8 @@ pub struct Claim {
     /// Whether it has been the floating IP of a Pod here. The desired state may lose the Pod before
     /// the IP.
     pub is_floating: bool,
+    /// Whether its lease has lapsed since it was last probed for. Another host may have it by now.
+    pub has_lapsed: bool,
     pub probe_timeout: Duration,
     /// The reason why the Node does not host the IP. It stays set during retries.
     pub blocker: Option<String>,
@@ -78,6 +80,7 @@ impl Claim {
             mac: None,
             is_routed: false,
             is_floating: false,
+            has_lapsed: false,
             probe_timeout: PROBE_TIMEOUT,
             blocker: None,
             has_failed: false,
@@ -174,6 +177,11 @@ impl Claim {
         self.phase = Claim::HOSTED;
         self.blocker = None;
         self.next_frame_at = self.next_frame_at.min(Instant::now());
+    }
+
+    pub fn start_probing(&mut self, now: Instant) {
+        self.phase = Claim::PROBING;
+        self.next_frame_at = self.next_frame_at.min(now);
     }
 
     pub fn block(&mut self, why: String, now: Instant) {

@@ -5,11 +5,13 @@
 //! gaps. So are the changes of other Nodes' floating IPs during a rollout, each of which also lists
 //! all of conntrack. Other changes apply at once.
 
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
 
-use super::desired_state::{DesiredState, key_by_address};
+use super::desired_state::{DesiredState, FloatingTarget, key_by_address};
+use super::identity::{LocalPod, LocalPods, is_selected};
 
 /// Transactions may follow each other closely for this long. Then comes a gap.
 const BURST_MAX: Duration = Duration::from_secs(5);
@@ -22,14 +24,11 @@ const GAPS: [Duration; 3] = [
 /// So many changes of other Nodes' floating IPs apply at once, unless a gap lies between them. A
 /// Pod's move takes two or three.
 const MAP_CHANGES_MAX: u32 = 8;
-/// How long unknown sources stay on hold after the last awaited Pod, so that the next Pod needs no
-/// transaction.
-const LINGER: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Backlog {
     orders: Vec<v1::NodeOrder>,
+    pods: Option<LocalPods>,
     is_urgent: bool,
     /// Whether `orders` has more than changes of other Nodes' floating IPs.
     has_pod_changes: bool,
@@ -37,8 +36,6 @@ pub struct Backlog {
     queued_at: Option<Instant>,
     /// When the last change of other Nodes' floating IPs came, and how many came without a gap.
     map_changes: Option<(Instant, u32)>,
-    awaits_pods: bool,
-    lingers_until: Option<Instant>,
     /// Whether only such changes were applied last.
     has_applied_only_map: bool,
     /// Since the last gap: the first transaction for more than those, and the last of all.
@@ -49,11 +46,6 @@ pub struct Backlog {
 
 impl Backlog {
     pub fn push(&mut self, order: v1::NodeOrder, desired: &DesiredState, now: Instant) {
-        if let Some(awaits) = order.awaits_pods
-            && std::mem::replace(&mut self.awaits_pods, awaits)
-        {
-            self.lingers_until = Some(now + LINGER);
-        }
         // Port blocks change with the churn.
         let path = |route: &v1::PodRoute| {
             let others: Vec<_> = route
@@ -84,18 +76,51 @@ impl Backlog {
             || order.topology.is_some()
             || desired.is_local_floating_change(&order)
             || order.all_routes
-            || !order.hand_overs.is_empty()
-            || (self.awaits_pods && !desired.awaits_pods);
+            || !order.hand_overs.is_empty();
 
         if order.floating.is_some() {
             self.is_urgent |= self.count_map_change(now) <= MAP_CHANGES_MAX;
         }
-        self.has_pod_changes |= order.floating.is_none()
-            || order.awaits_pods.is_some()
-            || !order.routes.is_empty()
-            || !order.ended_routes.is_empty();
+        self.has_pod_changes |=
+            order.floating.is_none() || !order.routes.is_empty() || !order.ended_routes.is_empty();
         self.queued_at.get_or_insert(now);
         self.orders.push(order);
+    }
+
+    /// Queues the Pods that the agent has found. One that nothing selects passes without them,
+    /// unless its IP has a selected Pod's rules.
+    pub fn push_pods(
+        &mut self,
+        pods: LocalPods,
+        desired: &DesiredState,
+        is_urgent: bool,
+        now: Instant,
+    ) {
+        let before = &desired.pods;
+        let identity = |pod: &LocalPod| (pod.uid.clone(), pod.interface);
+
+        let has_wrong_rules = |(address, pod): (&IpAddr, &LocalPod)| {
+            let has_rules =
+                |route| is_selected(route) || (pod.interface.is_none() && !pod.is_open());
+            before.by_ip.get(address).map(identity) != Some(identity(pod))
+                && desired.find_route(*address).is_some_and(has_rules)
+        };
+        let has_lost_pod = |target: &FloatingTarget| {
+            target
+                .pod_ip
+                .is_some_and(|ip| before.by_ip.contains_key(&ip) && !pods.by_ip.contains_key(&ip))
+        };
+
+        self.is_urgent |= is_urgent
+            || pods.by_ip.iter().any(has_wrong_rules)
+            || desired.floating.values().any(has_lost_pod)
+            || !pods
+                .closed_ranges
+                .cidrs()
+                .all(|range| before.closed_ranges.contains(range.addr()));
+        self.has_pod_changes = true;
+        self.queued_at.get_or_insert(now);
+        self.pods = Some(pods);
     }
 
     /// Returns how many have come without a gap.
@@ -109,38 +134,34 @@ impl Backlog {
     }
 
     /// The time of the next call to [`Backlog::apply`].
-    pub fn next_deadline(&self, desired: &DesiredState, now: Instant) -> Option<Instant> {
-        let hold_ends = self
-            .lingers_until
-            .filter(|_| desired.awaits_pods && !self.awaits_pods);
-        let wanted = if self.orders.is_empty() {
-            hold_ends?.max(now)
-        } else {
-            now
-        };
+    pub fn next_deadline(&self, now: Instant) -> Option<Instant> {
+        let queued_at = self.queued_at?;
         let Some((first, last)) = self.burst else {
-            return Some(wanted);
+            return Some(now);
         };
 
         let gap_end = last + GAPS[self.gap];
-        Some(match self.queued_at {
-            _ if self.is_urgent => wanted,
+        Some(if self.is_urgent {
+            now
+        } else if !self.has_pod_changes {
             // Other transactions must not prolong the time for which the map is stale.
-            Some(queued_at) if !self.has_pod_changes => {
-                wanted.max(gap_end.min(queued_at + GAPS[self.gap]))
-            }
-            _ if first.is_some_and(|first| wanted >= first + BURST_MAX) => wanted.max(gap_end),
-            _ => wanted,
+            now.max(gap_end.min(queued_at + GAPS[self.gap]))
+        } else if first.is_some_and(|first| now >= first + BURST_MAX) {
+            now.max(gap_end)
+        } else {
+            now
         })
     }
 
-    pub fn apply(&mut self, desired: &mut DesiredState, now: Instant) {
-        self.has_applied_only_map = !self.orders.is_empty() && !self.has_pod_changes;
+    pub fn apply(&mut self, desired: &mut DesiredState) {
+        self.has_applied_only_map = !self.has_pod_changes;
         self.orders
             .drain(..)
             .for_each(|order| desired.apply_order(order));
-        desired.awaits_pods =
-            self.awaits_pods || self.lingers_until.is_some_and(|until| now < until);
+        if let Some(pods) = self.pods.take() {
+            desired.pods = pods;
+        }
+
         self.is_urgent = false;
         self.has_pod_changes = false;
         self.queued_at = None;
@@ -170,7 +191,7 @@ mod tests {
     use super::*;
 
     /// Pushes an order at every tenth of a second. Returns the tenths at which orders were applied.
-    fn applied(tenths: u32, order: impl Fn(u32) -> Option<v1::NodeOrder>) -> Vec<(u32, bool)> {
+    fn list_times(tenths: u32, order: impl Fn(u32) -> Option<v1::NodeOrder>) -> Vec<u32> {
         let start = Instant::now();
         let mut backlog = Backlog::default();
         let mut desired = DesiredState::default();
@@ -180,13 +201,10 @@ mod tests {
             if let Some(order) = order(tenth) {
                 backlog.push(order, &desired, now);
             }
-            if backlog
-                .next_deadline(&desired, now)
-                .is_some_and(|due| due <= now)
-            {
-                backlog.apply(&mut desired, now);
+            if backlog.next_deadline(now).is_some_and(|due| due <= now) {
+                backlog.apply(&mut desired);
                 backlog.record_transaction(now);
-                times.push((tenth, desired.awaits_pods));
+                times.push(tenth);
             }
         }
         times
@@ -206,12 +224,8 @@ mod tests {
 
     #[test]
     fn churn_leaves_gaps_and_a_change_of_selection_waits_for_none() {
-        let times = |order: &dyn Fn(u32) -> v1::NodeOrder| {
-            applied(300, |tenth| Some(order(tenth)))
-                .into_iter()
-                .map(|(tenth, _)| tenth)
-                .collect::<Vec<_>>()
-        };
+        let times =
+            |order: &dyn Fn(u32) -> v1::NodeOrder| list_times(300, |tenth| Some(order(tenth)));
         assert_eq!(
             times(&|tenth| route(tenth, false)),
             (0..50)
@@ -280,11 +294,6 @@ mod tests {
         }
     }
 
-    fn list_times(tenths: u32, order: impl Fn(u32) -> Option<v1::NodeOrder>) -> Vec<u32> {
-        let applied = applied(tenths, order).into_iter();
-        applied.map(|(tenth, _)| tenth).collect()
-    }
-
     #[test]
     fn a_rollout_of_other_nodes_floating_ips_gets_one_transaction_for_each_gap() {
         let rollout = list_times(300, |tenth| (tenth % 2 == 0).then(|| map(1, "")));
@@ -342,16 +351,5 @@ mod tests {
             _ => Some(map(1, "")),
         });
         assert_eq!(times[8..], [20, 40, 60, 65, 70]);
-    }
-
-    #[test]
-    fn a_hold_begins_at_once_and_lingers() {
-        let order = |tenth| {
-            (tenth < 2).then(|| v1::NodeOrder {
-                awaits_pods: Some(tenth == 0),
-                ..Default::default()
-            })
-        };
-        assert_eq!(applied(200, order), [(0, true), (1, true), (101, false)]);
     }
 }

@@ -10,11 +10,12 @@ use ipnet::IpNet;
 use super::advertiser::AdvertisingStatus;
 use super::desired_state::Pool;
 use super::faults::{Faults, Scope};
-use super::plan::{CILIUM_LINK, Plan};
+use super::plan::Plan;
 use super::routing::{
     ExitError, check_vlan, choose_link, describe_taken_address, is_on_no_lan, leaves_cluster,
 };
 use crate::netlink::ip::Family;
+use crate::netlink::network::CILIUM_LINK;
 use crate::netlink::tunnel;
 
 const KEEP_WARNING: &str = "with --lease-without-quorum=keep, two Nodes may use the same routed IP: no ARP probe detects that";

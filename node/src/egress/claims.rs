@@ -90,12 +90,17 @@ impl Claims {
         self.probe_timeout = PROBE_TIMEOUT.min(lease / 60);
     }
 
-    /// The previous agent's addresses that are still claimed, each with its link.
+    /// The previous agent's addresses that are still claimed, each with its link. One that needs a
+    /// probe is left out.
     pub fn inherited(&self) -> BTreeSet<(IpAddr, u32)> {
         self.inherited
             .iter()
             .copied()
-            .filter(|(address, _)| self.all.contains_key(address))
+            .filter(|(address, _)| {
+                self.all
+                    .get(address)
+                    .is_some_and(|claim| claim.is_routed || !claim.has_lapsed)
+            })
             .collect()
     }
 
@@ -166,6 +171,15 @@ impl Claims {
             .map(|(address, claim)| (*address, claim))
     }
 
+    /// The epochs of the IPs that this Node would probe for after a reboot.
+    pub fn list_probed(&self) -> impl Iterator<Item = (IpAddr, u64)> {
+        let probed = self
+            .all
+            .iter()
+            .filter(|(_, claim)| claim.epoch != 0 && !claim.is_routed);
+        probed.map(|(address, claim)| (*address, claim.epoch))
+    }
+
     /// A warning for each hosted IP that another host has claimed lately.
     pub fn describe_duplicates(&self, now: Instant) -> impl Iterator<Item = String> {
         self.all.iter().filter_map(move |(address, claim)| {
@@ -219,10 +233,11 @@ impl Claims {
                 exit.as_ref().is_ok_and(|exit| exit.is_routed),
             );
             // A routed IP was never probed for, so another host on the LAN may have it.
-            if was_routed && !claim.is_routed {
-                claim.phase = Claim::PROBING;
-            }
             let is_on_lan = epoch != 0 && !claim.is_routed;
+            let is_resumed = is_leased && std::mem::take(&mut claim.has_lapsed);
+            if is_on_lan && (was_routed || is_resumed) {
+                claim.start_probing(now);
+            }
             claim.interface = link
                 .filter(|_| is_on_lan && is_leased)
                 .map(|link| link.name.clone());

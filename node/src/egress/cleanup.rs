@@ -4,19 +4,22 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
+use holdfast_cni::Directory;
+
 use super::advertiser::Advertiser;
+use super::checkpoint::Checkpoint;
 use super::fence;
-use super::floating::Ties;
+use super::identity::tags::Tag;
 use super::ruleset::{BRIDGE, INET, SELECTED, TUNNEL};
 use super::saved_routes::SavedRoutes;
 use crate::netlink::conntrack::{Connection, Entry};
 use crate::netlink::network::Network;
 use crate::netlink::nft::{KernelTable, Transaction};
 use crate::netlink::socket::{Netlink, ignore_not_found};
-use crate::netlink::{route_link, routing, tunnel, vlan};
+use crate::netlink::{peers, route_link, routing, tunnel, vlan};
 
 /// Finds every object by its name or its mark, so it needs no options. The fence is removed last.
-pub fn cleanup(run_dir: &Path) -> io::Result<()> {
+pub fn cleanup(run_dir: &Path, directory: &Directory) -> io::Result<()> {
     let route = Netlink::open_route()?;
     let netfilter = Netlink::open_netfilter()?;
     let network = Network::read(&route)?;
@@ -55,7 +58,16 @@ pub fn cleanup(run_dir: &Path) -> io::Result<()> {
     vlan::reconcile_links(&route, &mut network, None, &BTreeSet::new())?;
     Advertiser::remove_saved_config(run_dir)?;
     SavedRoutes::new(run_dir).remove()?;
-    Ties::load(run_dir).remove_file()?;
+    Checkpoint::remove(directory)?;
+
+    // A Pod's link may be deleted meanwhile, and a tag without rules does no harm.
+    for (index, _) in network
+        .links
+        .iter()
+        .filter(|(_, link)| Tag::from_link(link).is_some())
+    {
+        peers::set_group(&route, *index, 0).ok();
+    }
     if !KernelTable::read(&netfilter, fence::arp::TABLE)?.is_empty() {
         remove(fence::arp::TABLE)?;
     }

@@ -387,6 +387,35 @@ impl ConntrackSweeper {
         Ok(())
     }
 
+    /// Ends the connections that selected Pods had under their egress IPs or floating IPs. The next
+    /// sweep limits the placeholders.
+    pub fn end_pods(&self, netlink: &Netlink, pods: &BTreeSet<IpAddr>) -> io::Result<()> {
+        let is_outbound = |connection: &Connection| {
+            pods.contains(&connection.client.ip())
+                && !self.internal.contains(connection.server.ip())
+        };
+        let is_inbound = |connection: &Connection| {
+            pods.contains(&connection.server.ip())
+                && connection.server != connection.original_destination
+        };
+
+        let mut cooled = Vec::new();
+        let mut ended = Vec::new();
+        for entry in Entry::list(netlink, |it| is_outbound(it) || is_inbound(it))? {
+            let connection = entry.connection;
+            let mapping = look_up_connection(&self.mappings, &connection).and_then(Option::as_ref);
+            let has_block =
+                mapping.is_some_and(|it| !it.keeps_ports && it.source != connection.client.ip());
+
+            match build_placeholder(&connection).filter(|_| has_block) {
+                Some(placeholder) => cooled.push((entry, placeholder)),
+                None => ended.push(entry),
+            }
+        }
+        Entry::replace_all(netlink, &cooled)?;
+        Entry::remove_all(netlink, &ended)
+    }
+
     /// The entries that a sweep must judge. `now` has the plan's mappings.
     fn list_affected(
         &self,

@@ -9,10 +9,10 @@ use holdfast_api::v1;
 use ipnet::IpNet;
 
 use super::continuity::Received;
+use super::identity::{Cluster, LocalPods, Selectors};
 use crate::netlink::ip::Networks;
 
 #[derive(Default)]
-#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct DesiredState {
     pub assignments: BTreeMap<IpAddr, v1::Assignment>,
     /// The connections of assigned IPs, until their claims take them.
@@ -33,8 +33,9 @@ pub struct DesiredState {
     pub pod_ranges: Networks,
     /// Whether the leader needs this Node's gateway probes, to compare other Nodes with it.
     pub is_gateway_observer: bool,
-    /// Whether a selected Pod is about to start on this Node, or was a moment ago.
-    pub awaits_pods: bool,
+    pub selectors: Selectors,
+    /// The agent's own part: the Pods that it has found on the Node.
+    pub pods: LocalPods,
     pub has_assignments: bool,
     /// Whether a leader has sent all routes. The topology comes no later.
     pub has_routes: bool,
@@ -45,7 +46,6 @@ pub struct DesiredState {
 pub struct FloatingTarget {
     pub pod_ip: Option<IpAddr>,
     pub uid: String,
-    pub revision: u64,
 }
 
 /// An ExternalIPPool.
@@ -58,6 +58,41 @@ pub struct Pool {
 }
 
 impl DesiredState {
+    /// The route that applies to a Pod IP. The leader's is void if another Pod has the IP here.
+    pub fn find_route(&self, address: IpAddr) -> Option<&v1::PodRoute> {
+        let route = self.routes.get(&address);
+        match self.pods.by_ip.get(&address) {
+            Some(pod) => route
+                .filter(|route| route.pod_uid == pod.uid)
+                .or(pod.verdict.as_ref()),
+            None => route,
+        }
+    }
+
+    /// All routes that apply.
+    pub fn list_routes(&self) -> impl Iterator<Item = (IpAddr, &v1::PodRoute)> {
+        let unnamed = self
+            .pods
+            .by_ip
+            .keys()
+            .filter(|address| !self.routes.contains_key(address));
+        let addresses = self.routes.keys().chain(unnamed);
+        addresses.filter_map(|address| Some((*address, self.find_route(*address)?)))
+    }
+
+    pub fn list_node_ips(&self) -> BTreeSet<IpAddr> {
+        self.nodes.values().flatten().copied().collect()
+    }
+
+    pub fn describe_cluster(&self, node: &str) -> Cluster<'_> {
+        let networks = self.networks.iter().copied();
+        Cluster {
+            selectors: &self.selectors,
+            pod_ranges: networks.chain(self.pod_ranges.cidrs()).collect(),
+            node_ips: self.nodes.get(node).map_or(&[], Vec::as_slice),
+        }
+    }
+
     /// Whether an IP has passed to another Egress than a route names. A new leader sends
     /// assignments before it knows the Pods. Egresses may share a static IP.
     pub fn is_reassigned(&self, source: IpAddr, egress: &str) -> bool {
@@ -143,7 +178,6 @@ impl DesiredState {
             let target = FloatingTarget {
                 pod_ip: local.pod_ip.parse().ok(),
                 uid: local.pod_uid,
-                revision: local.revision,
             };
             self.floating.insert(address, target);
         }
@@ -172,6 +206,8 @@ impl DesiredState {
         }
 
         if let Some(topology) = order.topology {
+            self.selectors = Selectors::from_topology(&topology);
+
             let tagged = topology.nodes.iter().filter(|node| !node.vlans.is_empty());
             self.vlans = tagged
                 .map(|node| {
@@ -232,6 +268,6 @@ pub fn key_by_address<T>(
         .filter_map(move |item| Some((address(&item).parse().ok()?, item)))
 }
 
-fn parse_all<T: FromStr>(texts: &[String]) -> Vec<T> {
+pub fn parse_all<T: FromStr>(texts: &[String]) -> Vec<T> {
     texts.iter().filter_map(|text| text.parse().ok()).collect()
 }

@@ -56,6 +56,11 @@ impl Faults {
         }
     }
 
+    /// Takes over the warnings of a step that runs outside the passes.
+    pub fn add_warnings(&mut self, other: &Faults) {
+        self.warnings.extend(other.warnings.iter().cloned());
+    }
+
     pub fn find(&self, scope: Scope) -> Option<&str> {
         self.by_scope.get(&scope).map(String::as_str)
     }

@@ -11,18 +11,18 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use holdfast_api::v1;
 use netlink_packet_netfilter::NetfilterProtoFamily;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::announce::Claim;
 use super::checks::Forwarding;
 use super::claims::Claims;
 use super::closed_scopes::ClosedScopes;
 use super::connections::{self, ConntrackSweeper};
-use super::desired_state::DesiredState;
+use super::desired_state::{DesiredState, key_by_address};
 use super::faults::{Faults, Scope};
 use super::floating::FloatingPlan;
-use super::holds::Holds;
 use super::plan::{FullBlock, Plan};
 use super::ruleset::{self, SelectedTraffic};
 use super::state::State;
@@ -44,7 +44,8 @@ pub struct Forwarder {
     carried: BTreeSet<IpAddr>,
     /// Whether the last pass got through its sweep, which leaves no entry of a pool's other IPs.
     is_swept: bool,
-    holds: Holds,
+    /// The UID of each selected Pod in the last tables.
+    owners: BTreeMap<IpAddr, String>,
     /// As of the last sweep. `None` if any connection to a floating IP may be stale.
     floating: Option<FloatingPlan>,
     monitor: TargetSender,
@@ -55,8 +56,13 @@ pub struct Forwarder {
 }
 
 impl Forwarder {
-    /// `inherited` is the previous agent's table.
-    pub fn new(state: Arc<State>, monitor: TargetSender, inherited: &KernelTable) -> Forwarder {
+    /// `inherited` is the previous agent's table, and `routes` are those of its selected Pods.
+    pub fn new(
+        state: Arc<State>,
+        monitor: TargetSender,
+        inherited: &KernelTable,
+        routes: &[v1::PodRoute],
+    ) -> Forwarder {
         let carried: BTreeSet<IpAddr> = inherited
             .set_elements("carried")
             .map(|(address, _)| address)
@@ -66,13 +72,21 @@ impl Forwarder {
             ruleset::read_exempt_networks(inherited),
         );
 
+        let selected: BTreeSet<IpAddr> = inherited
+            .set_elements(ruleset::SELECTED)
+            .map(|(pod, _)| pod)
+            .collect();
+
         Forwarder {
             state,
             closed: ClosedScopes::new(carried.iter().copied().map(Scope::Ip)),
             sweeper,
             carried,
             is_swept: false,
-            holds: Holds::default(),
+            owners: key_by_address(routes, |route| &route.address)
+                .filter(|(address, _)| selected.contains(address))
+                .map(|(address, route)| (address, route.pod_uid.clone()))
+                .collect(),
             floating: None,
             monitor,
             full_blocks: BTreeSet::new(),
@@ -98,7 +112,7 @@ impl Forwarder {
         })
     }
 
-    pub fn has_floating_plan(&self, plan: &FloatingPlan) -> bool {
+    fn has_floating_plan(&self, plan: &FloatingPlan) -> bool {
         self.floating.as_ref() == Some(plan)
     }
 
@@ -232,6 +246,8 @@ impl Forwarder {
         plan: &mut Plan,
         faults: &mut Faults,
     ) -> io::Result<bool> {
+        let taken = self.list_taken_ips(plan);
+        faults.tolerate(STALE_CONNECTIONS, self.end_pods(netfilter, &taken));
         faults.tolerate(
             STALE_CONNECTIONS,
             self.sweeper.record_outdated(netfilter, plan),
@@ -265,6 +281,11 @@ impl Forwarder {
         plan.close_scopes(&self.list_closed());
         self.carried
             .retain(|address| plan.exits.contains_key(address));
+
+        let selected = plan.pods.iter().filter(|(_, pod)| pod.is_selected());
+        self.owners = selected
+            .map(|(address, pod)| (*address, pod.route.pod_uid.clone()))
+            .collect();
         Ok(was_missing)
     }
 
@@ -280,14 +301,9 @@ impl Forwarder {
     }
 
     /// Has the traffic of the written tables measured.
-    pub fn measure(&self, netfilter: &Netlink, plan: &Plan) {
-        let is_first = self
-            .monitor
-            .send_replace(Some(Arc::new(Targets::from_plan(plan))))
-            .is_none();
-        if is_first && let Err(error) = tables::pin_nat_hooks(netfilter) {
-            warn!(%error, "`nft flush ruleset` may reset egress connections");
-        }
+    pub fn measure(&self, plan: &Plan) {
+        self.monitor
+            .send_replace(Some(Arc::new(Targets::from_plan(plan))));
     }
 
     /// Brings conntrack into line with the written tables. New connections do not depend on that.
@@ -315,15 +331,33 @@ impl Forwarder {
         Ok(())
     }
 
-    pub fn renew_holds(&mut self, netfilter: &Netlink, plan: &Plan) -> io::Result<()> {
-        if !plan.orders.awaits_pods {
-            return Ok(());
+    pub fn find_owner(&self, address: IpAddr) -> Option<&str> {
+        self.owners.get(&address).map(String::as_str)
+    }
+
+    /// Removes the connections of the selected Pods that had these IPs. Call it before the tables
+    /// let the next Pods pass, whose packets could match them.
+    pub fn end_pods(&mut self, netfilter: &Netlink, pods: &BTreeSet<IpAddr>) -> io::Result<()> {
+        if !pods.is_empty() {
+            self.state
+                .time_step("conntrack", || self.sweeper.end_pods(netfilter, pods))?;
+            self.owners.retain(|address, _| !pods.contains(address));
         }
-        self.holds.renew(
-            netfilter,
-            |source| plan.pods.contains_key(&source),
-            Instant::now(),
-        )
+        Ok(())
+    }
+
+    /// The IPs of selected Pods that other Pods have in this plan.
+    fn list_taken_ips(&self, plan: &Plan) -> BTreeSet<IpAddr> {
+        let is_taken = |(address, owner): &(&IpAddr, &String)| {
+            let found = plan.orders.pods.by_ip.get(address).map(|pod| &pod.uid);
+            let next = found.or_else(|| Some(&plan.pods.get(address)?.route.pod_uid));
+            next.is_some_and(|uid| uid != *owner)
+        };
+        self.owners
+            .iter()
+            .filter(is_taken)
+            .map(|(address, _)| *address)
+            .collect()
     }
 
     /// Reads the inputs of the health checks that concern forwarding.

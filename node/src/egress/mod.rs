@@ -10,9 +10,11 @@
 //! | `fence` | makes the kernel enforce the lease |
 //! | `cooling_ports` | keeps the ports of ended flows from other Pods |
 //! | `floating_peers` | knows which Pods reach each other from their floating IPs |
-//! | `floating` | ties a floating IP to its Pod's interface |
+//! | `identity`, `waiting` | find the Pod behind each interface, and count those that wait for that |
 //! | `continuity` | carries connections through a move, and decides which shared ports are safe |
 //! | `desired_state`, `backlog` | accumulate the leader's updates, and rate-limit Pod churn |
+//! | `floating` | maps each floating IP to its Pod |
+//! | `checkpoint` | keeps the Pods' verdicts through a reboot |
 //! | `routing` | programs the tunnel, routes and policy routing rules |
 //! | `lifetimes`, `peering`, `advertiser` | advertise routed addresses while they are leased |
 //! | `announce`, `claims` | probe for an address, install it, and announce it |
@@ -21,9 +23,9 @@
 //! | `floating_checks`, `checks` | find Node settings that would break floating IPs and Egress traffic |
 //! | `ruleset`, `tables` | program the plan into nftables |
 //! | `traffic` | measures where connections stop, and which source ports they use |
-//! | `holds` | keeps unknown sources on hold while a selected Pod starts |
+//! | `commands`, `moved_ips` | change the rules' sets without a transaction |
 //! | `connections`, `hand_over` | reconcile conntrack, and transfer its entries between Nodes |
-//! | `cold_start` | starts Pods from a checkpoint after a reboot without a leader |
+//! | `cold_start` | closes from the checkpoint, before there is a leader |
 //! | `forwarder` | joins the parts that forward, which an agent that only hosts IPs lacks |
 //! | `saved_routes` | keeps the routes for the next agent |
 //! | `status` | holds the status that the data plane reports |
@@ -36,11 +38,13 @@
 mod advertiser;
 mod announce;
 mod backlog;
+mod checkpoint;
 mod checks;
 mod claims;
 mod cleanup;
 mod closed_scopes;
 mod cold_start;
+mod commands;
 mod connections;
 mod continuity;
 mod cooling_ports;
@@ -55,8 +59,9 @@ mod floating_peers;
 mod forwarder;
 mod gateways;
 mod hand_over;
-mod holds;
+mod identity;
 mod lifetimes;
+mod moved_ips;
 mod options;
 mod peering;
 mod peers;
@@ -77,6 +82,7 @@ mod tables;
 mod tests;
 mod threads;
 mod traffic;
+mod waiting;
 mod witness;
 
 pub use cleanup::cleanup;

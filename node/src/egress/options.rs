@@ -1,5 +1,7 @@
 //! Configuration of the agent's Egress gateway.
 
+use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -20,8 +22,14 @@ pub struct GatewayOptions {
     pub route_link: Option<String>,
     /// Additional destinations that bypass the gateway.
     pub except: Vec<IpNet>,
-    /// Whether a Pod's outbound traffic is dropped until the leader has sent its route.
+    /// Whether only the leader's route lets a Pod out, and its wait for that never ends.
     pub drops_unknown_pods: bool,
+    /// The directory in which libcni records the container runtime's attachments.
+    pub cni_results: PathBuf,
+    /// The Namespace of the controller's Pods.
+    pub own_namespace: String,
+    /// The IP of the Service `kubernetes`.
+    pub api_service: Option<IpAddr>,
     /// Whether the agent renews its lease by itself while no leader answers.
     pub keeps_without_quorum: bool,
     /// Whether the agent asks the witnesses to renew its lease while no leader answers, and may be

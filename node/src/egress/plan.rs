@@ -21,9 +21,6 @@ const NEVER_ROUTED: [&str; 4] = ["169.254.0.0/16", "224.0.0.0/3", "fe80::/10", "
 /// Stands for the Egress in the path of a floating IP.
 pub const FLOATING: &str = "(floating)";
 
-/// The link by which a Node reaches the Pods of Cilium.
-pub const CILIUM_LINK: &str = "cilium_host";
-
 /// The names of some links, by their index.
 pub type Links<'a> = BTreeMap<u32, &'a str>;
 
@@ -187,6 +184,8 @@ pub struct Plan<'a> {
     pub own_ips: Vec<IpAddr>,
     pub full_blocks: BTreeSet<FullBlock>,
     pub floating: FloatingPlan,
+    /// Whether the kernel has nftables for bridges.
+    pub filters_bridges: bool,
 }
 
 impl<'a> Plan<'a> {
@@ -201,12 +200,11 @@ impl<'a> Plan<'a> {
             exits.contains_key(&source) && !orders.is_reassigned(source, egress)
         };
         let pods = orders
-            .routes
-            .iter()
+            .list_routes()
             .map(|(address, route)| {
                 (
-                    *address,
-                    Pod::new(node, *address, route, options, is_hosted_for),
+                    address,
+                    Pod::new(node, address, route, options, is_hosted_for),
                 )
             })
             .collect();
@@ -275,11 +273,13 @@ impl<'a> Plan<'a> {
             own_ips,
             full_blocks: BTreeSet::new(),
             floating: FloatingPlan::default(),
+            filters_bridges: true,
         }
     }
 
     /// Sends all traffic of this Node's Pods with floating IPs from those, whatever their Egresses say.
-    pub fn apply_floating(&mut self, mut floating: FloatingPlan) {
+    pub fn apply_floating(&mut self) {
+        let mut floating = FloatingPlan::new(self.orders);
         let ranges = &self.orders.peer_ranges;
         floating.peers.ranges = ranges.clone();
         floating.peers.hosted = self
@@ -305,7 +305,8 @@ impl<'a> Plan<'a> {
                 floating.peers.pods.insert(*pod_ip, address);
             }
 
-            let is_open = self.exits.contains_key(&address) && !floating.blocked.contains(pod_ip);
+            let is_open =
+                self.exits.contains_key(&address) && floating.local.get(&address) == Some(pod_ip);
             let path = Path {
                 verdict: if is_open {
                     Verdict::Snat(address)
@@ -361,7 +362,13 @@ impl<'a> Plan<'a> {
 
     /// Changes when the Node gains or loses a link or an address that the tables name.
     pub fn digest_links(&self) -> u64 {
-        let links = (&self.uplinks, &self.ports, &self.lans, &self.own_ips);
+        let links = (
+            &self.uplinks,
+            &self.ports,
+            &self.lans,
+            &self.own_ips,
+            &self.network.outward_veths,
+        );
         BuildHasherDefault::<DefaultHasher>::new().hash_one(links)
     }
 

@@ -24,6 +24,7 @@ pub struct State {
     pub(super) extensions: Counter,
     pub(super) lapses: Counter,
     pub(super) duplicates: Counter,
+    pub(super) waits: Counter,
     discarded: Family<[(&'static str, &'static str); 1], Counter>,
     repairs: Family<[(&'static str, &'static str); 1], Counter>,
     connections: Family<[(&'static str, &'static str); 1], Counter>,
@@ -37,8 +38,10 @@ pub(super) struct Readings {
     pub only_hosts_ips: bool,
     /// Whether the previous agent has left its tables.
     pub has_inherited: bool,
-    /// The UID of the Pod that has each address, in tables that were written without a leader.
-    pub restored: HashMap<IpAddr, String>,
+    /// Whether the kernel has the previous agent's tables, or those of the checkpoint.
+    pub has_tables: bool,
+    /// The number of Pods whose connections wait until they are identified.
+    pub waiting: usize,
     pub lease_end: Option<Instant>,
     /// While the agent is idle, the time until which it is ready without a lease.
     pub idle_until: Option<Instant>,
@@ -83,6 +86,7 @@ impl Default for State {
             repairs,
             discarded,
             duplicates: Counter::default(),
+            waits: Counter::default(),
             connections,
             extensions: Counter::default(),
             pods: watch::Sender::new(None),
@@ -165,13 +169,12 @@ impl State {
         if self.readings().only_hosts_ips {
             return;
         }
-        let is_inherited = had_them && self.readings().has_inherited;
         let knows = |pods: &HashMap<_, String>| {
             addresses
                 .iter()
                 .all(|address| pods.get(address).is_some_and(|known| known == uid))
         };
-        let without_leader = || is_inherited || (had_them && knows(&self.readings().restored));
+        let without_leader = || had_them && self.readings().has_tables;
         drop(
             self.pods
                 .subscribe()
@@ -216,7 +219,9 @@ impl State {
         registry.register("egress_discarded_connections", help, self.discarded.clone());
         let help = "ARP and NDP packets in which another host claimed an egress IP of this Node";
         registry.register("egress_duplicate_claims", help, self.duplicates.clone());
-        let help = "Packets that left the cluster before the agent knew their Pod's IP";
+        let help = "Pods whose outbound connections were held back until they had a verdict";
+        registry.register("egress_pod_waits", help, self.waits.clone());
+        let help = "Packets of unidentified Pods that left the cluster after five minutes without an agent";
         registry.register(
             "egress_unknown_pod_packets",
             help,
@@ -255,6 +260,11 @@ impl State {
                 "egress_addresses",
                 "Egress IPs that this Node hosts",
                 i64::try_from(readings.sent.len()).ok(),
+            ),
+            (
+                "egress_waiting_pods",
+                "Pods whose outbound connections are being held back",
+                i64::try_from(readings.waiting).ok(),
             ),
             (
                 "conntrack_entries",

@@ -10,6 +10,7 @@ use prost::Message;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::claims::Claims;
+use super::identity::is_selected;
 use super::plan::Plan;
 use super::state::State;
 use crate::netlink::network::Network;
@@ -42,6 +43,9 @@ pub struct DataPlaneStatus {
     /// The mappings that the health in `report` has judged.
     pub mappings: Option<v1::FloatingMappings>,
     pub faults: Option<v1::ScopedFaults>,
+    pub sandboxes: v1::Sandboxes,
+    /// It rises when a new link needs the leader's word that no selected Pod is starting.
+    pub questions: u64,
 }
 
 pub struct Reporter {
@@ -79,27 +83,31 @@ impl Reporter {
     }
 
     /// Records that the kernel has this plan, which reflects the orders up to `applied`.
-    pub fn record_plan(&mut self, plan: &Plan, applied: OrderId) {
+    pub fn record_plan(&mut self, node: &str, plan: &Plan, applied: OrderId) {
         self.next.applied = applied;
 
-        let selected = plan
-            .pods
-            .values()
-            .filter(|pod| pod.is_selected())
-            .scan(0, |bytes, pod| {
-                let mut route = pod.route.clone();
+        let routes = plan.orders.routes.values();
+        let selected = routes
+            .filter(|route| is_selected(route))
+            .scan(0, |bytes, route| {
+                let is_local = route.node == node;
+                let mut route = route.clone();
                 // Of another Node's Pod, the leader reads only sources and ports. Its CIDRs would
                 // crowd out other Pods.
-                for by_destination in route.by_destination.iter_mut().filter(|_| !pod.is_local) {
+                for by_destination in route.by_destination.iter_mut().filter(|_| !is_local) {
                     by_destination.destinations = Vec::new();
                 }
                 *bytes += route.encoded_len();
                 (*bytes <= ROUTE_BYTES_MAX).then_some(route)
             });
         self.state.readings().routes = selected.collect();
-        let pods = plan
-            .local_pods()
-            .map(|(address, pod)| (address, pod.route.pod_uid.clone()));
+
+        let local = plan
+            .orders
+            .routes
+            .iter()
+            .filter(|(_, route)| route.node == node);
+        let pods = local.map(|(address, route)| (*address, route.pod_uid.clone()));
         self.state.pods.send_replace(Some(pods.collect()));
     }
 
@@ -125,6 +133,7 @@ impl Reporter {
                 obstacle: claim.blocker.clone().unwrap_or_default(),
                 packets,
                 bytes,
+                is_probed: !claim.is_routed,
                 kept_shared_block: claim.continuity.kept_block(),
                 ..v1::CarriedAddress::default()
             }

@@ -1,6 +1,6 @@
 //! Writes the tables of a plan, and reads their counters.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -8,14 +8,15 @@ use std::sync::OnceLock;
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 use tracing::warn;
 
-use super::checks::read_sysctl;
-use super::faults::Faults;
 use super::fence;
 use super::plan::Plan;
-use super::ruleset::{self, BRIDGE, INET, SelectedTraffic, TUNNEL};
+use super::ruleset::{self, BRIDGE, BRIDGE_HOOKS, INET, INET_HOOKS, SelectedTraffic, TUNNEL};
 use super::state::State;
 use crate::netlink::conntrack;
-use crate::netlink::nft::{self, Hook, KernelTable, Rule, Table, TableId, Transaction};
+use crate::netlink::ip::octets;
+use crate::netlink::nft::{
+    self, Count, Hook, KernelTable, Rule, Table, TableId, Transaction, Value,
+};
 use crate::netlink::socket::Netlink;
 
 /// The kernel loads these on demand, unless they are built in.
@@ -52,38 +53,63 @@ pub fn write_tables(
 
     let inet = KernelTable::read(netlink, INET)?;
     let was_missing = inet.is_empty();
-    let known: BTreeSet<_> = inet.set_elements("pods").map(|(pod, _)| pod).collect();
-    let new_pods = || {
-        plan.local_pods()
-            .map(|(pod, _)| pod)
-            .filter(|pod| !known.contains(pod))
-    };
-
-    for (id, table, present) in [
-        (INET, Some(plan.build_inet_table()), inet),
-        (
-            TUNNEL,
-            plan.tunnel_mtu.map(|_| plan.build_tunnel_table()),
-            KernelTable::read(netlink, TUNNEL)?,
-        ),
-        (
-            BRIDGE,
-            plan.build_bridge_table(deselected),
-            KernelTable::read(netlink, BRIDGE)?,
-        ),
-    ] {
-        match table {
-            Some(table) => {
-                transaction.reconcile_table(&table, &present);
-                if id == INET || (id == BRIDGE && plan.bridges().next().is_some()) {
-                    transaction.ensure_elements_absent(&ruleset::build_seen_set(id, new_pods()));
-                }
-            }
-            None if present.is_empty() => {}
-            None => transaction.remove_table(id),
-        }
+    let has_timers = inet.has_chain(ruleset::COMMANDS);
+    transaction.reconcile_table(&plan.build_inet_table(), &inet);
+    if !has_timers {
+        transaction.ensure_elements(&ruleset::build_timer_set());
     }
+
+    let tunnel = plan.tunnel_mtu.map(|_| plan.build_tunnel_table());
+    update_table(&mut transaction, netlink, TUNNEL, tunnel)?;
+    update_table(
+        &mut transaction,
+        netlink,
+        BRIDGE,
+        plan.build_bridge_table(deselected),
+    )?;
+    update_hook_tables(&mut transaction, netlink, plan)?;
     commit(transaction, netlink).map(|()| was_missing)
+}
+
+/// Commits only the tables that outlast a flush. They last for as long as this socket is open.
+pub fn write_hook_tables(netlink: &Netlink, plan: &Plan) -> io::Result<()> {
+    let mut transaction = Transaction::begin();
+    update_hook_tables(&mut transaction, netlink, plan)?;
+    commit(transaction, netlink)
+}
+
+fn update_hook_tables(
+    transaction: &mut Transaction,
+    netlink: &Netlink,
+    plan: &Plan,
+) -> io::Result<()> {
+    update_table(
+        transaction,
+        netlink,
+        INET_HOOKS,
+        Some(plan.build_inet_hooks()),
+    )?;
+    update_table(
+        transaction,
+        netlink,
+        BRIDGE_HOOKS,
+        plan.build_bridge_hooks(),
+    )
+}
+
+fn update_table(
+    transaction: &mut Transaction,
+    netlink: &Netlink,
+    id: TableId,
+    wanted: Option<Table>,
+) -> io::Result<()> {
+    let present = KernelTable::read(netlink, id)?;
+    match wanted {
+        Some(table) => transaction.reconcile_table(&table, &present),
+        None if present.is_empty() => {}
+        None => transaction.remove_table(id),
+    }
+    Ok(())
 }
 
 /// Newer kernels refuse rules that write to a packet, if a user namespace owns the network.
@@ -131,42 +157,26 @@ pub fn can_filter_bridges(netlink: &Netlink) -> bool {
     }
 }
 
-/// Ends the mappings of these floating IPs and Pod IPs in the previous agent's table.
-pub fn end_floating_mappings(
-    netlink: &Netlink,
-    mut ended: Vec<(IpAddr, IpAddr)>,
-    faults: &mut Faults,
-) -> io::Result<()> {
-    if !ended.is_empty() {
-        let present = KernelTable::read(netlink, INET)?;
-        ended.retain(|(address, _)| {
-            present
-                .set_elements(ruleset::FLOATING_HERE)
-                .any(|(open, _)| open == *address)
-        });
-    }
-    if ended.is_empty() {
-        return Ok(());
-    }
-
-    let [removed, added] = ruleset::build_ended_sets(&ended);
+/// Removes these Pods and their floating IPs from tables that otherwise stay.
+pub fn remove_pods(netlink: &Netlink, pods: &BTreeSet<IpAddr>) -> io::Result<()> {
     let mut transaction = Transaction::begin();
-    transaction.ensure_elements_absent(&removed);
-    transaction.ensure_elements(&added);
-    transaction.commit(netlink)?;
 
-    let is_ended = |connection: &conntrack::Connection| {
-        ended.iter().any(|(address, _)| {
-            [connection.original_destination.ip(), connection.source.ip()].contains(address)
-        })
-    };
-    let removal = conntrack::Entry::list(netlink, is_ended)
-        .and_then(|entries| conntrack::Entry::remove_all(netlink, &entries));
-    faults.tolerate(
-        "cannot remove the connections of a Pod that has ended",
-        removal,
-    );
-    Ok(())
+    for id in [INET, TUNNEL, BRIDGE, INET_HOOKS, BRIDGE_HOOKS] {
+        let present = KernelTable::read(netlink, id)?;
+        for pod in pods {
+            transaction.remove_keys(id, &present, *pod, |_| true);
+        }
+
+        let leads_to_pod =
+            |value: &Value| pods.iter().any(|pod| *value == Value::Data(octets(*pod)));
+        let mappings = present.set_elements(ruleset::FLOATING);
+        for (address, _) in mappings.filter(|(_, value)| leads_to_pod(value)) {
+            transaction.remove_keys(id, &present, address, |set| {
+                set.starts_with(ruleset::FLOATING)
+            });
+        }
+    }
+    transaction.commit(netlink)
 }
 
 /// Returns whether the fence is missing.
@@ -201,14 +211,6 @@ fn commit(transaction: Transaction, netlink: &Netlink) -> io::Result<()> {
     }
 }
 
-/// Creates [`ruleset::build_nat_hook_table`]'s table, which exists for as long as this socket is
-/// open.
-pub fn pin_nat_hooks(netlink: &Netlink) -> io::Result<()> {
-    let mut transaction = Transaction::begin();
-    transaction.create_owned_table(&ruleset::build_nat_hook_table());
-    transaction.commit(netlink)
-}
-
 pub fn read_counters(netlink: &Netlink, plan: &Plan, state: &State) -> io::Result<()> {
     let inet = nft::read_counters(netlink, INET)?;
     let bridge = nft::read_counters(netlink, BRIDGE)?;
@@ -226,25 +228,18 @@ pub fn read_counters(netlink: &Netlink, plan: &Plan, state: &State) -> io::Resul
                 ),
             ))
         });
-    let sum = |chain, tables| {
-        [&inet, &bridge]
-            .iter()
-            .take(tables)
-            .filter_map(|counters| counters.get(chain)?.first())
-            .map(|counter| counter.packets)
-            .sum()
+    let count = |counters: &BTreeMap<String, Vec<Count>>, chain| {
+        counters
+            .get(chain)
+            .and_then(|all| all.first())
+            .map_or(0, |count| count.packets)
     };
-    // With br_netfilter, a packet that passes the bridge table also passes the inet table.
-    let passing_tables = if read_sysctl("bridge/bridge-nf-call-iptables") == Some(1) {
-        1
-    } else {
-        2
-    };
+
     let mut readings = state.readings();
     readings.dropped = ruleset::DROP_CHAINS
-        .map(|reason| (reason, sum(reason, 2)))
+        .map(|reason| (reason, count(&inet, reason) + count(&bridge, reason)))
         .into();
-    readings.unknown = sum(ruleset::PASSED, passing_tables);
+    readings.unknown = count(&inet, ruleset::PASSED);
     readings.sent = sent.collect();
     readings.snat_failures = snat_failures;
     Ok(())

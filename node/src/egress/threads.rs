@@ -50,15 +50,15 @@ pub async fn run(
     let changed = to_plane.clone();
     let check_fence = to_writer.clone();
     neighbours::listen(&move |claim| on_claim.send(Event::AddressClaimed(claim)).is_ok())?;
-    monitor::listen(&move || {
+    monitor::listen(&move |change| {
         drop(check_fence.send(None));
-        changed.send(Event::KernelChanged).is_ok()
+        changed.send(Event::KernelChanged(change)).is_ok()
     })?;
 
     let peers_changed = to_plane.clone();
     let (advertiser, permits, advertising) =
         Advertiser::start(&options, &run_dir, &fence, move || {
-            drop(peers_changed.send(Event::KernelChanged));
+            drop(peers_changed.send(Event::KernelChanged(monitor::Change::Other)));
         })?;
     let claims = Claims::inherit(
         &fence,
@@ -72,7 +72,7 @@ pub async fn run(
         events: to_plane.clone(),
     };
     let node = controller.agent.node.clone();
-    let earlier_epochs = cold_start.list_epochs().collect();
+    let earlier_epochs = cold_start.checkpoint.epochs.clone().into_iter().collect();
     let plane = DataPlane::open(
         node,
         options.clone(),

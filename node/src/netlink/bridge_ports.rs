@@ -1,6 +1,6 @@
 //! Finds the ports by which a Linux bridge leads to other machines.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
 
@@ -97,42 +97,25 @@ pub fn resolve_next_hops(network: &Network, nodes: &BTreeSet<IpAddr>) -> bool {
     is_resolving
 }
 
-/// The link that leads to a Pod of this Node, or behind a bridge its port. If the bridge does not
-/// know the Pod, the kernel is made to resolve it.
-pub fn find_pod_link(netlink: &Netlink, network: &Network, pod: IpAddr) -> io::Result<Option<u32>> {
-    let Some(route) = network
-        .route_to(pod)
-        .filter(|route| route.destination.prefix_len() > 0)
-    else {
-        return Ok(None);
-    };
-    match network
-        .links
-        .get(&route.link)
-        .map(|link| link.kind.as_str())
-    {
-        Some("bridge") => {}
-        Some("veth" | "netkit" | "openvswitch") => return Ok(Some(route.link)),
-        _ => return Ok(None),
-    }
-
-    let macs = dump_neighbours(netlink, AddressFamily::Unspec, |link, mac, attributes| {
-        (link == route.link && from_octets(attributes.get(NDA_DST)?.0)? == pod).then_some(mac)
-    })?;
+/// The neighbours of all bridges, by the bridge and their IP, each with the port that has it.
+pub fn list_neighbour_ports(
+    netlink: &Netlink,
+    network: &Network,
+) -> io::Result<BTreeMap<(u32, IpAddr), u32>> {
     let ports = dump_neighbours(netlink, AddressFamily::Bridge, |port, mac, _| {
-        (macs.contains(&mac) && network.links.get(&port)?.master == Some(route.link))
-            .then_some(port)
+        Some(((network.links.get(&port)?.master?, mac), port))
     })?;
-    if ports.is_empty()
-        && let Err(error) = resolve_neighbour(route.link, pod)
-    {
-        debug!(%error, %pod, "failed to resolve a Pod");
-    }
-    Ok(ports.first().copied())
+    let ports: BTreeMap<_, _> = ports.into_iter().collect();
+
+    let neighbours = dump_neighbours(netlink, AddressFamily::Unspec, |link, mac, attributes| {
+        let address = from_octets(attributes.get(NDA_DST)?.0)?;
+        Some(((link, address), *ports.get(&(link, mac))?))
+    })?;
+    Ok(neighbours.into_iter().collect())
 }
 
 /// Sends an empty datagram to the discard port. Netlink's `NTF_USE` would end a permanent entry.
-fn resolve_neighbour(link: u32, address: IpAddr) -> io::Result<()> {
+pub fn resolve_neighbour(link: u32, address: IpAddr) -> io::Result<()> {
     let (own, peer): (IpAddr, SocketAddr) = match address {
         IpAddr::V4(four) => (Ipv4Addr::UNSPECIFIED.into(), (four, DISCARD_PORT).into()),
         IpAddr::V6(six) => (

@@ -12,6 +12,7 @@
 //! | `next_hops`, `route` | the links and gateways of a route, and whether the kernel uses it |
 //! | `network` | the current links, addresses and routes |
 //! | `bridge_ports` | the ports by which a bridge leads to other machines |
+//! | `peers` | the namespace behind a veth, and its group |
 //! | `routing` | the agent's own addresses, routes and rules |
 //! | `links`, `tunnel`, `vlan` | the VXLAN link and the tagged links |
 //! | `route_link` | the link for addresses that are advertised as routes |
@@ -29,6 +30,7 @@ pub mod neighbours;
 pub mod network;
 mod next_hops;
 pub mod nft;
+pub mod peers;
 pub mod ranges;
 pub mod route;
 pub mod route_link;

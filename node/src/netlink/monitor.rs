@@ -28,15 +28,24 @@ const RECEIVE_BUFFER: usize = 4 << 20;
 /// Tables, chains, rules, sets and elements all have their table's name as this attribute.
 const NFTA_TABLE_NAME: u16 = 1;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    /// Links, addresses, routes, rules or sysctls.
+    Links,
+    Other,
+}
+
 /// Calls `changed` after each change that may concern the agent, until it returns `false`.
-pub fn listen(changed: &(impl Fn() -> bool + Clone + Send + 'static)) -> io::Result<()> {
-    for (protocol, groups, matters) in [
+pub fn listen(changed: &(impl Fn(Change) -> bool + Clone + Send + 'static)) -> io::Result<()> {
+    for (change, protocol, groups, matters) in [
         (
+            Change::Links,
             protocols::NETLINK_ROUTE,
             &ROUTE_GROUPS[..],
             is_relevant_route_event as fn(u16, &[u8]) -> bool,
         ),
         (
+            Change::Other,
             protocols::NETLINK_NETFILTER,
             &[NFNLGRP_NFTABLES],
             is_relevant_nft_event,
@@ -65,7 +74,7 @@ pub fn listen(changed: &(impl Fn() -> bool + Clone + Send + 'static)) -> io::Res
                         // After an overrun, anything may have been missed.
                         Err(error) => error.kind() != ErrorKind::Interrupted,
                     };
-                    if has_changed && !changed() {
+                    if has_changed && !changed(change) {
                         return;
                     }
                 }

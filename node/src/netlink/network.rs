@@ -19,6 +19,9 @@ use super::socket::{Attributes, Netlink};
 /// The metric that marks the agent's addresses too, because RHEL 9 ignores `IFA_PROTO`.
 pub(super) const ADDRESS_METRIC: u32 = 760_076;
 
+/// The link by which a Node reaches the Pods of Cilium.
+pub const CILIUM_LINK: &str = "cilium_host";
+
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
 const IFLA_MTU: u16 = 4;
@@ -31,6 +34,8 @@ const IFLA_INFO_SLAVE_DATA: u16 = 5;
 const IFLA_BRPORT_MODE: u16 = 4;
 const IFLA_VLAN_ID: u16 = 1;
 const IFLA_IFALIAS: u16 = 20;
+const IFLA_GROUP: u16 = 27;
+const IFLA_LINK_NETNSID: u16 = 37;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_CACHEINFO: u16 = 6;
@@ -51,9 +56,18 @@ pub struct Link {
     pub has_hairpin_mode: bool,
     pub flags: LinkFlags,
     pub vlan: Option<Vlan>,
+    /// As in `ip link set LINK group`. A new link has 0.
+    pub group: u32,
+    /// The ID of the network namespace that has its peer, if that is another one.
+    pub peer_namespace: Option<i32>,
 }
 
 impl Link {
+    /// Whether it is one end of a pair, as a Pod's link is.
+    pub fn is_pair(&self) -> bool {
+        matches!(self.kind.as_str(), "veth" | "netkit")
+    }
+
     /// Whether hosts on it answer ARP and NDP. Those behind a VPN's link do not.
     pub fn has_neighbours(&self) -> bool {
         !self
@@ -225,6 +239,12 @@ fn parse_link(payload: &[u8]) -> Option<(u32, Link)> {
             == Some([1]),
         flags: header.flags,
         vlan: parse_vlan(attributes),
+        group: attributes
+            .get_array(IFLA_GROUP)
+            .map_or(0, u32::from_ne_bytes),
+        peer_namespace: attributes
+            .get_array(IFLA_LINK_NETNSID)
+            .map(i32::from_ne_bytes),
     };
     Some((header.index, link))
 }

@@ -501,7 +501,7 @@ impl Controller {
                     api.floating_reports = leader.coordinator.list_floating_reports();
                     self.published_term = self.term;
                 }
-                Output::Stream(..) | Output::Notice(_) => {}
+                Output::Stream(..) | Output::Notice(_) | Output::Sandboxes(..) => {}
                 Output::PodRangeWarning(text) => assert_eq!(text, None),
                 Output::FailoverBlocker(why) => self.failover_blocker = why,
             }

@@ -13,7 +13,7 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use crate::{Overlaps, PodAddress, Rule, RunningPod, Selection};
+use crate::{NodeSandboxes, Overlaps, PodAddress, Reach, Rule, RunningPod, Selection};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -22,6 +22,7 @@ enum Step {
     Pod(RunningPod, Labels),
     DeletePod(Name),
     Attachment(IpAddr, Option<Name>),
+    Sandboxes(Name, NodeSandboxes),
 }
 
 fn name(prefix: &'static str, count: u8) -> impl Strategy<Value = Name> {
@@ -87,14 +88,14 @@ fn step() -> impl Strategy<Value = Step> {
     let pod = (
         name("pod", 5),
         name("ns", 2),
-        name("node", 2),
         vec(address(), 0..3),
         any::<bool>(),
         0..3_i64,
     );
     let pod = (pod, labels(2)).prop_map(
-        |((uid, namespace, node, addresses, is_terminating, created), labels)| {
+        |((uid, namespace, addresses, is_terminating, created), labels)| {
             let name = uid.clone();
+            let node = if *uid < *"pod3" { "node0" } else { "node1" }.into();
             let needs_sandbox = false;
             Step::Pod(
                 RunningPod {
@@ -104,6 +105,7 @@ fn step() -> impl Strategy<Value = Step> {
                     node,
                     addresses,
                     needs_sandbox,
+                    sandbox: Name::default(),
                     is_terminating,
                     created,
                 },
@@ -117,6 +119,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => pod.boxed(),
         2 => name("pod", 5).prop_map(Step::DeletePod),
         2 => (address(), option::of(name("pod", 5))).prop_map(|(address, uid)| Step::Attachment(address, uid)),
+        2 => (name("node", 2), btree_map(address(), name("pod", 5), 0..3)).prop_map(|(node, all)| Step::Sandboxes(node, all)),
     ]
 }
 
@@ -128,9 +131,32 @@ struct Model {
     /// The Namespaces and Pods that are not deleted.
     existing: BTreeSet<Name>,
     attached: BTreeMap<IpAddr, Name>,
+    sandboxes: BTreeMap<Name, NodeSandboxes>,
 }
 
 impl Model {
+    /// Whether a Pod has an attachment, or a sandbox on its own Node.
+    fn runs(&self, pod: &RunningPod) -> bool {
+        let recorded = self.sandboxes.get(&pod.node).into_iter().flatten();
+        recorded
+            .chain(&self.attached)
+            .any(|(_, uid)| *uid == pod.uid)
+    }
+
+    fn reach(&self) -> Reach {
+        let rules = || self.egresses.values().flatten();
+        let has_egresses = rules().next().is_some();
+        let unselected = self.namespaces.iter().filter(|(name, labels)| {
+            has_egresses
+                && self.existing.contains(*name)
+                && !rules().any(|rule| rule.namespaces.matches(labels))
+        });
+        Reach {
+            has_egresses,
+            unselected_namespaces: unselected.map(|(name, _)| name.clone()).collect(),
+        }
+    }
+
     fn apply(&mut self, step: Step) {
         match step {
             Step::Egress(name, rules) => drop(self.egresses.insert(name, rules)),
@@ -147,10 +173,11 @@ impl Model {
             }
             Step::Attachment(address, Some(uid)) => drop(self.attached.insert(address, uid)),
             Step::Attachment(address, None) => drop(self.attached.remove(&address)),
+            Step::Sandboxes(node, all) => drop(self.sandboxes.insert(node, all)),
         }
-        self.pods.retain(|uid, _| {
-            self.existing.contains(uid) || self.attached.values().any(|to| to == uid)
-        });
+        let mut pods = std::mem::take(&mut self.pods);
+        pods.retain(|uid, (pod, _)| self.existing.contains(uid) || self.runs(pod));
+        self.pods = pods;
         let has_pods = |name: &Name| self.pods.values().any(|(pod, _)| pod.namespace == *name);
         self.namespaces
             .retain(|name, _| self.existing.contains(name) || has_pods(name));
@@ -178,16 +205,26 @@ impl Model {
 
     fn named(&self) -> BTreeMap<IpAddr, PodAddress> {
         let mut pods: Vec<&RunningPod> = self.pods.values().map(|(pod, _)| pod).collect();
-        pods.retain(|pod| self.existing.contains(&pod.uid));
         // A later claim overwrites an earlier one.
-        pods.sort_by_key(|pod| (!pod.is_terminating, pod.created));
+        pods.sort_by_key(|pod| {
+            (
+                self.existing.contains(&pod.uid),
+                !pod.is_terminating,
+                pod.created,
+            )
+        });
         let mut owners = BTreeMap::<IpAddr, Name>::new();
         for pod in pods {
-            owners.extend(
-                pod.addresses
-                    .iter()
-                    .map(|address| (*address, pod.uid.clone())),
-            );
+            let mut claims = NodeSandboxes::new();
+            if self.existing.contains(&pod.uid) {
+                claims.extend(
+                    pod.addresses
+                        .iter()
+                        .map(|address| (*address, pod.uid.clone())),
+                );
+            }
+            claims.extend(self.sandboxes.get(&pod.node).cloned().unwrap_or_default());
+            owners.extend(claims.into_iter().filter(|(_, uid)| *uid == pod.uid));
         }
         owners.extend(self.attached.clone());
         let named = owners.into_iter().filter_map(|(address, uid)| {
@@ -200,13 +237,16 @@ impl Model {
                 node,
                 namespace,
                 name,
+                addresses,
                 ..
             } = self.pods[&uid].0.clone();
+            let is_reported = self.existing.contains(&uid) && addresses.contains(&address);
             Some((
                 address,
                 PodAddress {
                     node,
                     name: Some((namespace, name)),
+                    lacks_sandbox: !is_reported && !self.attached.contains_key(&address),
                     uid,
                     egress,
                     ..PodAddress::default()
@@ -234,9 +274,7 @@ impl Model {
     }
 
     fn awaited(&self) -> BTreeSet<Name> {
-        let has_address = |pod: &RunningPod| {
-            !pod.addresses.is_empty() || self.attached.values().any(|to| *to == pod.uid)
-        };
+        let has_address = |pod: &RunningPod| !pod.addresses.is_empty() || self.runs(pod);
         let awaited = self
             .selected()
             .filter(|(pod, _)| !pod.is_terminating && !has_address(pod));
@@ -276,6 +314,7 @@ proptest! {
         let mut model = Model::default();
         let mut sum = BTreeMap::<IpAddr, PodAddress>::new();
         let mut overlaps = None;
+        let mut reach = None;
         let mut awaited = BTreeSet::new();
         let mut counts = BTreeMap::new();
         for batch in batches {
@@ -288,6 +327,7 @@ proptest! {
                     Step::Pod(pod, labels) => selection.put_pod(pod, labels),
                     Step::DeletePod(uid) => selection.delete_pod(&uid),
                     Step::Attachment(address, uid) => selection.put_attachment(address, uid),
+                    Step::Sandboxes(node, all) => selection.put_sandboxes(&node, all),
                 }
             }
             for (address, now) in selection.take_changes() {
@@ -310,6 +350,8 @@ proptest! {
                 prop_assert_eq!(explained.map(|it| it.egress), model.existing.contains(uid).then_some(egress));
             }
             overlaps = selection.take_overlaps().or(overlaps);
+            reach = selection.take_reach().or(reach);
+            prop_assert_eq!(reach.clone(), Some(model.reach()));
             prop_assert_eq!(sum.clone(), model.named());
             prop_assert_eq!(overlaps.clone(), Some(model.overlaps()));
         }

@@ -7,14 +7,15 @@ use super::{DataPlane, RESOLVE_TIMEOUT};
 use crate::egress::checks::{self, Settings};
 use crate::egress::faults::Scope;
 use crate::egress::forwarder::Forwarder;
+use crate::egress::identity::tags::Tag;
 use crate::egress::plan::Plan;
 use crate::egress::tables;
-use crate::netlink::nft::Count;
+use crate::netlink::nft::{self, Count};
 
 /// How long the Node warns after its rules were deleted.
 const FLUSH_WARNING_DURATION: Duration = Duration::from_mins(1);
 const FLUSH_MESSAGE: &str = "another program has deleted the agent's nftables rules, as `nft flush ruleset` does: egress \
-                       traffic was lost or had the wrong source until the agent restored them";
+                       traffic was lost until the agent restored them";
 
 impl DataPlane {
     pub(super) fn report_health(&mut self, plan: &Plan) {
@@ -73,6 +74,7 @@ impl DataPlane {
         }
 
         warnings.extend(plan.floating.describe_unguarded());
+        warnings.extend(self.describe_flowtable(plan));
         warnings.extend(self.drops.describe_untracked());
         warnings.extend(self.claims.advertiser.describe_short_routes());
         warnings.extend(self.claims.describe_duplicates(Instant::now()));
@@ -84,6 +86,38 @@ impl DataPlane {
             warnings.push(FLUSH_MESSAGE.to_owned());
         }
         warnings
+    }
+
+    /// The packets of an offloaded connection skip the rules, and with them the check of their link.
+    fn describe_flowtable(&self, plan: &Plan) -> Option<String> {
+        self.forwarder.as_ref()?;
+
+        let links = &plan.network.links;
+        let tagged = links.values().filter(|link| Tag::from_link(link).is_some());
+        let of_pods: Vec<&str> = tagged
+            .flat_map(|link| {
+                [
+                    Some(link),
+                    link.master.and_then(|master| links.get(&master)),
+                ]
+            })
+            .flatten()
+            .map(|link| link.name.as_str())
+            .collect();
+
+        // A name may end in a wildcard.
+        let covers_pod = |name: &str| {
+            of_pods.iter().any(|link| match name.strip_suffix('*') {
+                Some(prefix) => link.starts_with(prefix),
+                None => *link == name,
+            })
+        };
+        let offloaded = nft::list_flowtable_links(&self.netfilter).unwrap_or_default();
+        let (_, flowtable) = offloaded.into_iter().find(|(link, _)| covers_pod(link))?;
+        Some(format!(
+            "the flowtable {flowtable} offloads the connections of Pods, which then bypass the gateway \
+             and may leave with another source: turn the CNI's flow offload off"
+        ))
     }
 
     fn read_counters(&self, plan: &Plan) -> io::Result<()> {

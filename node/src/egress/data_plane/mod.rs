@@ -4,10 +4,11 @@
 //! two Nodes answer for one IP, because only the session opens the fence.
 //!
 //! This file has the event loop, `schedule` decides when a pass is due, and `pass` has the steps of
-//! one. `health` turns a pass into the Node's report.
+//! one. `pods` identifies Pods between the passes, and `health` turns a pass into the Node's report.
 
 mod health;
 mod pass;
+mod pods;
 mod schedule;
 
 use std::collections::BTreeSet;
@@ -28,22 +29,28 @@ use tracing::{debug, debug_span, info, warn};
 use self::schedule::Schedule;
 use super::announce::Claim;
 use super::backlog::Backlog;
+use super::checkpoint::CheckpointWriter;
 use super::claims::Claims;
 use super::cold_start::ColdStart;
+use super::commands::Commands;
 use super::desired_state::DesiredState;
 use super::failpoints::Failpoints;
 use super::faults::Faults;
 use super::fence::Leased;
-use super::floating::Ties;
 use super::forwarder::Forwarder;
 use super::gateways::Gateways;
+use super::identity::{Identifier, LocalPods};
+use super::moved_ips::MovedIps;
 use super::options::GatewayOptions;
 use super::ruleset::{ANSWERED, INET};
 use super::saved_routes::SavedRoutes;
 use super::state::State;
 use super::status::{DataPlaneStatus, OrderId, Reporter};
 use super::traffic::{Drops, Measurements, spawn_monitor};
+use super::waiting::Waiting;
+use crate::files;
 use crate::netlink::ip::Networks;
+use crate::netlink::monitor::Change;
 use crate::netlink::neighbours::{AddressClaim, Addressee};
 use crate::netlink::network::Network;
 use crate::netlink::nft::{self, KernelTable};
@@ -60,6 +67,13 @@ pub enum Event {
     PodRanges(Networks),
     /// As in [`DesiredState::is_gateway_observer`].
     GatewayObserver(bool),
+    /// The leader of this stream has answered a heartbeat, as in [`DataPlaneStatus::questions`].
+    Answered {
+        questions: u64,
+        stream: u64,
+    },
+    /// The runtime or `holdfast-ipam` has recorded a sandbox.
+    SandboxRecorded,
     /// A host on the LAN has claimed an IP by ARP or NDP.
     AddressClaimed(AddressClaim),
     /// The lease has expired, or is valid again.
@@ -67,7 +81,7 @@ pub enum Event {
     /// The leader's lease duration.
     LeaseLength(Duration),
     /// The kernel's state or a BGP session has changed.
-    KernelChanged,
+    KernelChanged(Change),
     Measured(Box<Measurements>),
     Stop,
 }
@@ -118,15 +132,22 @@ pub struct DataPlane {
     resolving_since: Option<Instant>,
     claims: Claims,
     gateways: Gateways,
-    ties: Ties,
-    cold_start: ColdStart,
+    identifier: Identifier,
+    /// Whether a link, a record or a route may have changed since the Pods were identified.
+    has_pod_news: bool,
+    /// The Pods as last identified. Those in `orders` are older while the backlog waits.
+    pods: LocalPods,
+    waiting: Waiting,
+    moved_ips: MovedIps,
+    commands: Commands,
+    checkpoint: CheckpointWriter,
     saved_routes: SavedRoutes,
     /// `None` if the agent only hosts IPs.
     forwarder: Option<Forwarder>,
 }
 
 impl DataPlane {
-    /// Reads and reports the previous agent's state, and changes nothing.
+    /// Reads and reports the previous agent's state.
     pub fn open(
         node: String,
         options: GatewayOptions,
@@ -141,27 +162,43 @@ impl DataPlane {
         let network = Network::read(&route)?;
         let inherited = KernelTable::read(&netfilter, INET)?;
 
-        let mut forwarder = None;
-        if options.forwards() {
-            let measured =
-                move |measurements| drop(events.send(Event::Measured(Box::new(measurements))));
-            let monitor = spawn_monitor(node.clone(), state.clone(), measured)?;
-            forwarder = Some(Forwarder::new(state.clone(), monitor, &inherited));
-        }
-        state.readings().only_hosts_ips = forwarder.is_none();
+        let ColdStart {
+            directory,
+            checkpoint,
+            orders,
+            mut identifier,
+            has_closed,
+        } = cold_start;
 
         // The saved routes describe the previous agent's tables, and mean nothing without them.
         let saved_routes = SavedRoutes::new(run_dir);
-        if !inherited.is_empty() {
+        let mut routes = Vec::new();
+        state.readings().has_tables = !inherited.is_empty();
+        if !inherited.is_empty() && !has_closed {
             state.readings().has_inherited = true;
-            let routes = saved_routes.load();
+            routes = saved_routes.load();
             claims.inherit_shared_ports(&routes);
-            state.readings().routes = routes;
         }
+        // COMPAT(0.7.0): after a rollback, that agent would take its old ties for current ones.
+        files::remove_if_exists(&run_dir.join("routes/floating"))?;
 
-        let mut reporter = Reporter::new(statuses, state.clone());
-        reporter.send_status(&claims, &network, Vec::new());
-        Ok(DataPlane {
+        let mut forwarder = None;
+        if options.forwards() {
+            let recorded = events.clone();
+            identifier
+                .sandboxes
+                .listen(move || recorded.send(Event::SandboxRecorded).is_ok())?;
+
+            let measured =
+                move |measurements| drop(events.send(Event::Measured(Box::new(measurements))));
+            let monitor = spawn_monitor(node.clone(), state.clone(), measured)?;
+            forwarder = Some(Forwarder::new(state.clone(), monitor, &inherited, &routes));
+        }
+        state.readings().only_hosts_ips = forwarder.is_none();
+        state.readings().routes = routes;
+
+        let reporter = Reporter::new(statuses, state.clone());
+        let mut plane = DataPlane {
             node,
             options,
             state,
@@ -176,7 +213,8 @@ impl DataPlane {
             backlog: Backlog::default(),
             received: OrderId::default(),
             dequeued: OrderId::default(),
-            orders: DesiredState::default(),
+            pods: orders.pods.clone(),
+            orders,
             leased: Leased::All,
             is_settled: false,
             has_removed_peer: false,
@@ -188,11 +226,24 @@ impl DataPlane {
             claims,
             resolving_since: None,
             gateways: Gateways::default(),
-            ties: Ties::load(run_dir),
-            cold_start,
+            identifier,
+            has_pod_news: true,
+            waiting: Waiting::default(),
+            moved_ips: MovedIps::default(),
+            commands: Commands::open()?,
+            checkpoint: CheckpointWriter::start(&directory, checkpoint)?,
             saved_routes,
             forwarder,
-        })
+        };
+
+        // The first heartbeat must have the sandboxes, or the leader would end their routes.
+        plane.inherit_hold(&inherited)?;
+        plane.follow_pods(true, Instant::now());
+        plane.schedule.advance_to(Instant::now());
+        plane
+            .reporter
+            .send_status(&plane.claims, &plane.network, Vec::new());
+        Ok(plane)
     }
 
     pub fn run(mut self, events: &Receiver<Event>) {
@@ -214,8 +265,13 @@ impl DataPlane {
             has_news |= self.handle_event(event, now)?;
         }
 
+        let has_dequeued = self.dequeue_orders(now);
+        has_news |= self.follow_pods(has_dequeued, now);
         self.dequeue_orders(now);
         self.send_probes(now);
+        if let Err(error) = self.moved_ips.sweep(&self.netfilter, now) {
+            warn!(%error, "connections to a floating IP that has moved stall until the next transaction");
+        }
 
         if now >= self.schedule.due || gateways != self.gateways.list_findings() {
             self.run_pass(now);
@@ -230,7 +286,9 @@ impl DataPlane {
 
     fn next_deadline(&self, now: Instant) -> Instant {
         let timers = [
-            self.backlog.next_deadline(&self.orders, now),
+            self.backlog.next_deadline(now),
+            self.identifier.next_deadline(),
+            self.moved_ips.next_deadline(),
             self.gateways.next_deadline(now),
         ];
         let frames = self.claims.all.values().map(Claim::next_deadline);
@@ -254,9 +312,19 @@ impl DataPlane {
                     self.claims.advertiser.configure(config);
                     self.request_update(now);
                 }
+                if let Some(update) = &order.floating {
+                    self.moved_ips
+                        .handle_update(update, &self.orders, &self.commands, now);
+                }
+                self.has_pod_news |= self.identifier.ties.apply_order(&order, id.stream);
                 self.backlog.push(*order, &self.orders, now);
                 self.received = id;
             }
+            Event::Answered { questions, stream } => {
+                self.identifier.ties.record_answer(questions, stream);
+                self.has_pod_news = true;
+            }
+            Event::SandboxRecorded => self.has_pod_news = true,
             Event::PeerRanges(ranges) if ranges == self.orders.peer_ranges => {}
             Event::PeerRanges(ranges) => {
                 info!(
@@ -270,6 +338,7 @@ impl DataPlane {
             Event::PodRanges(ranges) => {
                 debug!(?ranges, "the CNI's ranges have changed");
                 self.orders.pod_ranges = ranges;
+                self.has_pod_news = true;
                 self.request_update(now);
             }
             Event::GatewayObserver(is_observer)
@@ -287,11 +356,18 @@ impl DataPlane {
             }
             Event::Leased(leased) => {
                 debug!(?leased, "the lease has changed");
+                // A lapse must not go unnoticed because the next lease follows at once.
+                if self.leased != Leased::All && self.leased != self.claims.leased {
+                    self.run_pass(now);
+                }
                 self.leased = leased;
                 self.request_update(now);
             }
             Event::LeaseLength(lease) => self.claims.set_lease_duration(lease),
-            Event::KernelChanged => self.schedule.record_notification(now),
+            Event::KernelChanged(change) => {
+                self.has_pod_news |= change == Change::Links;
+                self.schedule.record_notification(now);
+            }
             Event::Measured(measured) => {
                 self.handle_measurements(*measured, now);
                 return Continue(true);
@@ -374,17 +450,20 @@ impl DataPlane {
         self.reporter.next.report.traffic = Some(report);
     }
 
-    fn dequeue_orders(&mut self, now: Instant) {
-        if self
+    /// Returns whether any were due.
+    fn dequeue_orders(&mut self, now: Instant) -> bool {
+        let is_due = self
             .backlog
-            .next_deadline(&self.orders, now)
-            .is_some_and(|due| due <= now)
-        {
-            self.backlog.apply(&mut self.orders, now);
+            .next_deadline(now)
+            .is_some_and(|due| due <= now);
+        if is_due {
+            self.backlog.apply(&mut self.orders);
+            self.moved_ips.record_dequeue();
             self.dequeued = self.received;
             debug!(order = self.dequeued.number, "updated the desired state");
             self.request_update(now);
         }
+        is_due
     }
 
     fn send_probes(&mut self, now: Instant) {
@@ -415,6 +494,7 @@ impl DataPlane {
 
         self.has_rules = false;
         let previous = std::mem::take(&mut self.faults);
+        self.faults.add_warnings(&self.identifier.faults);
         let error = self.reconcile().err().map(|error| error.to_string());
         debug!(error = error.as_deref(), took = ?now.elapsed(), "finished the pass");
 
@@ -435,7 +515,6 @@ impl DataPlane {
         if self
             .resolving_since
             .is_some_and(|since| now < since + RESOLVE_TIMEOUT)
-            || self.ties.is_searching(now)
         {
             self.schedule.advance_to(now + RESOLVE_TIMEOUT / 10);
         }

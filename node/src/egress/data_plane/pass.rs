@@ -42,14 +42,18 @@ impl DataPlane {
     fn run_steps(&mut self, options: &GatewayOptions, orders: &mut DesiredState) -> io::Result<()> {
         self.release_unassigned(orders);
         self.suspend_without_lease(orders)?;
-        self.read_network(orders)?;
+        self.read_network(&orders.list_node_ips())?;
+        if self.forwarder.is_some() {
+            self.renew_timers(orders);
+            self.report_waiting();
+        }
 
-        // Rules that are built from incomplete routes would give selected Pods a wrong source.
+        // Rules that are built from incomplete routes would interrupt selected Pods.
         if orders.has_routes {
             self.apply_desired_state(options, orders)
         } else {
             debug!("no leader has listed the Pods yet; keeping the inherited rules");
-            self.keep_inherited_state()
+            self.keep_inherited_state(orders)
         }
     }
 
@@ -104,7 +108,10 @@ impl DataPlane {
 
         // This does not wait for a transaction.
         for (address, claim) in &mut self.claims.all {
-            claim.interface.take_if(|_| !self.leased.covers(*address));
+            if !self.leased.covers(*address) {
+                claim.interface = None;
+                claim.has_lapsed = true;
+            }
         }
         let network = Network::read(&self.route)?;
         let kept = network
@@ -149,10 +156,9 @@ impl DataPlane {
             .unwrap_or_default()
     }
 
-    fn read_network(&mut self, orders: &DesiredState) -> io::Result<()> {
+    pub(super) fn read_network(&mut self, nodes: &BTreeSet<IpAddr>) -> io::Result<()> {
         let mut network = Network::read(&self.route)?;
-        let nodes = orders.nodes.values().flatten().copied().collect();
-        network.outward_veths = bridge_ports::find_outward_veths(&self.route, &network, &nodes)?;
+        network.outward_veths = bridge_ports::find_outward_veths(&self.route, &network, nodes)?;
 
         // A bridge forgets what it has learnt when a port loses carrier.
         let is_port = |link: &&u32| {
@@ -166,7 +172,7 @@ impl DataPlane {
             .extend(self.network.outward_veths.iter().filter(is_port));
         self.is_settled &= network.outward_veths == self.network.outward_veths;
 
-        let is_resolving = bridge_ports::resolve_next_hops(&network, &nodes);
+        let is_resolving = bridge_ports::resolve_next_hops(&network, nodes);
         self.resolving_since =
             is_resolving.then(|| self.resolving_since.unwrap_or_else(Instant::now));
         self.network = network;
@@ -175,7 +181,7 @@ impl DataPlane {
 
     /// Keeps the previous agent's tables until a leader has listed the Pods, unless the fence was
     /// removed.
-    fn keep_inherited_state(&mut self) -> io::Result<()> {
+    fn keep_inherited_state(&mut self, orders: &DesiredState) -> io::Result<()> {
         // Without the fence, nothing would silence an inherited IP when the lease expires.
         if tables::read_fence_checks(&self.netfilter)?.is_empty() {
             self.claims.all.clear();
@@ -187,20 +193,10 @@ impl DataPlane {
             .reconcile_addresses(&self.route, &self.network, &kept, &mut self.faults);
         self.claims.leased.clone_from(&self.leased);
 
-        tables::end_floating_mappings(
-            &self.netfilter,
-            self.ties.list_ended(&self.network).collect(),
-            &mut self.faults,
-        )?;
-        match self.forwarder {
-            Some(_) => self.cold_start.restore_tables(
-                &self.netfilter,
-                &self.options,
-                &self.network,
-                &self.state,
-            ),
-            None => Ok(()),
+        if self.forwarder.is_some() {
+            self.write_tables_without_leader(orders)?;
         }
+        Ok(())
     }
 
     fn apply_desired_state(
@@ -208,8 +204,6 @@ impl DataPlane {
         options: &GatewayOptions,
         orders: &mut DesiredState,
     ) -> io::Result<()> {
-        self.cold_start.save_checkpoint(orders);
-
         let Routing { tunnel_mtu, exits } = self.program_routes(orders)?;
         let exits = self
             .claims
@@ -218,18 +212,17 @@ impl DataPlane {
             .send_frames(&self.lan, Instant::now(), |_, claim| {
                 claim.phase == Claim::PROBING
             });
+        if !self.is_settled {
+            self.checkpoint.save_epochs(self.claims.list_probed());
+        }
         let taken = self.list_cleared();
 
         let network = self.network.clone();
         let mut plan = Plan::new(&self.node, options, orders, &network, exits);
         plan.tunnel_mtu = tunnel_mtu;
-        let mut floating = self
-            .ties
-            .reconcile(&self.route, &network, orders, &mut self.faults);
-        floating
-            .guards
-            .retain(|_, guard| guard.port.is_none() || tables::can_filter_bridges(&self.netfilter));
-        plan.apply_floating(floating);
+        plan.filters_bridges =
+            self.forwarder.is_some() && tables::can_filter_bridges(&self.netfilter);
+        plan.apply_floating();
 
         self.program_scopes(&mut plan, &taken)?;
         self.stop_at_failpoint("mapped", &taken);
@@ -250,17 +243,12 @@ impl DataPlane {
         if let Some(forwarder) = &mut self.forwarder {
             forwarder.sweep_connections(&self.netfilter, &plan, &mut self.faults);
         }
+        self.moved_ips.record_written(&self.commands);
         if !self.is_settled {
             self.record_plan(&plan);
         }
         self.is_settled = !has_leftovers;
 
-        if let Some(forwarder) = &mut self.forwarder {
-            self.faults.tolerate(
-                "a Pod that is slow to start may leave with the Node's IP",
-                forwarder.renew_holds(&self.netfilter, &plan),
-            );
-        }
         self.report_health(&plan);
         Ok(())
     }
@@ -346,9 +334,8 @@ impl DataPlane {
                 let was_missing =
                     forwarder.write_tables(&self.netfilter, plan, &mut self.faults)?;
 
-                // Without an order, a scope opens or closes, and a Pod's interface comes or goes.
-                self.is_settled &= forwarder.list_closed() == closed
-                    && forwarder.has_floating_plan(&plan.floating);
+                // A scope opens or closes without an order.
+                self.is_settled &= forwarder.list_closed() == closed;
                 was_missing
             }
             None => self
@@ -418,12 +405,12 @@ impl DataPlane {
             }
         }
         if let Some(forwarder) = &self.forwarder {
-            forwarder.measure(&self.netfilter, plan);
+            forwarder.measure(plan);
         }
     }
 
     fn record_plan(&mut self, plan: &Plan) {
-        self.reporter.record_plan(plan, self.dequeued);
+        self.reporter.record_plan(&self.node, plan, self.dequeued);
 
         if self.forwarder.is_some() {
             self.reporter.choose_peers(&self.node, plan);

@@ -1,24 +1,30 @@
 //! The DNAT of floating IPs. Their SNAT is that of an egress IP with one Pod.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use netlink_packet_netfilter::nftables::InetHookNumber::{LocalOut, PreRouting};
 
+use super::commands::{MOVED, Timer};
 use super::families::for_both_families;
 use super::floating_peers::{PEER_RANGES, match_outside, match_peer_traffic};
-use super::{DNAT, INET, NEW};
+use super::{DNAT, NEW};
 use crate::egress::options::RouteClass;
-use crate::egress::plan::{CILIUM_LINK, Plan};
+use crate::egress::plan::Plan;
+use crate::netlink::conntrack::TCP;
 use crate::netlink::ip::{Family, octets};
+use crate::netlink::network::CILIUM_LINK;
 use crate::netlink::nft::Field::{self, Destination, OriginalDestination, Source};
 use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
 use crate::netlink::route::Route;
 
 /// The map of all floating IPs to their Pod IPs.
-const FLOATING: &str = "floating";
+pub const FLOATING: &str = "floating";
 /// The set of those that this Node hosts and maps.
 pub const FLOATING_HERE: &str = "floating-here";
-const BLOCKED: &str = "floating-blocked";
+/// The set of those that have moved, while a connection still sends to their previous Pod.
+pub const STALLED: &str = "floating-stalled";
+const STALLED_TIMEOUT: Duration = Duration::from_millis(600);
 /// Before kube-proxy and host ports, so that no port of the IP leads elsewhere.
 const PRIORITY: i32 = -101;
 /// The bits that Cilium sets in the mark of a packet from one of this Node's Pods.
@@ -40,14 +46,6 @@ pub fn count_inbound() -> [Rule; 2] {
             .not_in_set(Source, "held")
             .jump("count-inbound")
     })
-}
-
-/// The elements to remove and to add, in order to end mappings in tables that otherwise stay.
-pub fn build_ended_sets(ended: &[(IpAddr, IpAddr)]) -> [Table; 2] {
-    let [mut removed, mut added] = [INET; 2].map(Table::new);
-    removed.add_set(FLOATING_HERE, ended.iter().map(|(address, _)| *address));
-    added.add_set(BLOCKED, ended.iter().map(|(_, pod)| *pod));
-    [removed, added]
 }
 
 /// Rules for the chain `guard`. An invalid packet would get no DNAT, and reach the Node itself.
@@ -83,6 +81,23 @@ pub fn route_replies() -> impl Iterator<Item = Rule> {
     match_outside().map(|rule| rule.vmap(OriginalDestination, "floating-replies"))
 }
 
+/// Drops the packets that an outdated entry of the map may lead to another Pod.
+fn add_mapping_check(table: &mut Table) {
+    table.add_map(STALLED, SetKind::Dynamic, []);
+    let moved = for_both_families(|rule| {
+        rule.in_set(OriginalDestination, MOVED)
+            .add_to_set(OriginalDestination, STALLED, Some(STALLED_TIMEOUT))
+            .goto("stray")
+    });
+
+    // Another Pod could only reset a TCP connection, so that may outlast the map.
+    let expired = [
+        Rule::any().l4proto(TCP).return_to_caller(),
+        Timer::FloatingMap.match_expired().goto("stray"),
+    ];
+    table.add_chain("check-mapping", None, moved.into_iter().chain(expired));
+}
+
 impl Plan<'_> {
     /// The floating IPs that this Node hosts and maps, each with its Pod IP.
     pub fn mapped_floating_ips(&self) -> impl Iterator<Item = (IpAddr, IpAddr)> {
@@ -94,16 +109,19 @@ impl Plan<'_> {
         local.filter(|(address, _)| self.exits.contains_key(address))
     }
 
-    /// Rules for the chain `steer`. They stay while the set is empty, for [`build_ended_sets`].
-    pub(super) fn drop_blocked_pods(&self) -> impl Iterator<Item = Rule> {
-        let is_needed = !(self.floating.local.is_empty() && self.floating.blocked.is_empty());
-        for_both_families(|rule| {
-            rule.in_set(Source, BLOCKED)
-                .keep_if_unmatchable()
-                .goto("unplaced")
-        })
-        .into_iter()
-        .filter(move |_| is_needed)
+    /// Rules for the chain `steer`. A connection keeps its DNAT, whatever becomes of the map.
+    pub(super) fn check_mapped_connections(&self) -> Vec<Rule> {
+        if self.floating.targets.is_empty() {
+            return Vec::new();
+        }
+
+        let to_other_nodes = for_both_families(|rule| {
+            rule.has_any_of(Field::Status, DNAT)
+                .in_set(OriginalDestination, "fenced")
+                .not_in_set(OriginalDestination, FLOATING_HERE)
+                .jump("check-mapping")
+        });
+        to_other_nodes.into()
     }
 
     /// Rules for the chain `steer`, ahead of the exemptions.
@@ -112,13 +130,9 @@ impl Plan<'_> {
             return Vec::new();
         }
 
-        let blocked = match_peer_traffic(Source).map(|rule| {
-            rule.in_set(Source, BLOCKED)
-                .keep_if_unmatchable()
-                .goto("unplaced")
-        });
-        let others = match_peer_traffic(Source).map(|rule| rule.vmap(Source, "pods"));
-        [blocked, others].concat()
+        match_peer_traffic(Source)
+            .map(|rule| rule.vmap(Source, "pods"))
+            .into()
     }
 
     pub(super) fn add_floating_chains(&self, table: &mut Table) {
@@ -126,7 +140,6 @@ impl Plan<'_> {
             FLOATING_HERE,
             self.mapped_floating_ips().map(|(address, _)| address),
         );
-        table.add_set(BLOCKED, self.floating.blocked.iter().copied());
 
         let mut by_gateway = Vec::new();
         for (address, _) in self.mapped_floating_ips() {
@@ -169,10 +182,15 @@ impl Plan<'_> {
                 .chain(hosted.clone())
                 .chain(match_peer_traffic(Source).map(Rule::accept))
                 .chain(from_outside)
+                .chain([Timer::FloatingMap.match_expired().accept()])
+                .chain(for_both_families(|rule| {
+                    rule.in_set(Destination, MOVED).accept()
+                }))
                 .chain(of_pods),
         );
         table.add_chain("floating-out", Some(Hook::Dnat(LocalOut, PRIORITY)), hosted);
 
+        add_mapping_check(table);
         self.add_inbound_counters(table);
         self.add_hairpin_chain(table);
         self.add_cilium_chain(table);
@@ -209,11 +227,9 @@ impl Plan<'_> {
         // A peer must see the floating IP or nothing, as it would from another Node.
         let to_peers = self.floating.peers.pods.iter().flat_map(|(pod, address)| {
             let to_peer = from_pod(*pod).in_set(OriginalDestination, PEER_RANGES);
-            let translate = to_peer
-                .clone()
-                .not_in_set(Source, BLOCKED)
-                .snat(*address, None);
-            let if_hosted = self.exits.contains_key(address).then_some(translate);
+            let is_hosted =
+                self.exits.contains_key(address) && self.floating.local.get(address) == Some(pod);
+            let if_hosted = is_hosted.then(|| to_peer.clone().snat(*address, None));
             if_hosted.into_iter().chain([to_peer.goto("unplaced")])
         });
         table.add_chain("hairpin", None, to_itself.chain(to_peers));

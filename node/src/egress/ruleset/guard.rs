@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn, PreRouting};
 
+use super::commands::add_command_chain;
 use super::families::for_both_families;
 use super::floating;
 use super::measure::COUNT_GUEST_REPLY;
@@ -16,7 +17,7 @@ use crate::egress::plan::Plan;
 use crate::netlink::conntrack::{TCP, UDP};
 use crate::netlink::ip::Family;
 use crate::netlink::nft::Field::{self, Destination, Source};
-use crate::netlink::nft::{Hook, Rule, SetKind, Table, TableId, Value};
+use crate::netlink::nft::{Hook, Rule, SetKind, Table, Value};
 use crate::netlink::{tunnel, vlan};
 
 /// The set of the connections from the tunnel to the Node itself. After this long without a packet,
@@ -30,18 +31,6 @@ const RESETTING: &str = "resetting";
 /// drops those.
 pub const MISDIRECTED: &str = "misdirected";
 pub const MISDIRECTED_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A table that only keeps conntrack and NAT hooked through an `nft flush ruleset`. Without them,
-/// the Node would answer the replies to its egress IPs with resets.
-pub fn build_nat_hook_table() -> Table {
-    let mut table = Table::new(TableId(INET.0, "holdfast-hooks"));
-    table.add_chain(
-        "nat",
-        Some(Hook::Snat(i32::MAX)),
-        [Rule::any().has_any_of(Field::State, NEW)],
-    );
-    table
-}
 
 /// The Pods that get a TCP reset, for a moment, on each connection that conntrack does not know.
 pub fn build_reset_set(pods: impl IntoIterator<Item = IpAddr>) -> Table {
@@ -187,7 +176,7 @@ impl Plan<'_> {
         let errors = self.add_error_chains(table);
 
         // UDP, and so the tunnel, needs none of these.
-        let rules = [Rule::any().l4proto(UDP).accept()]
+        let rules = [add_command_chain(table), Rule::any().l4proto(UDP).accept()]
             .into_iter()
             .chain(redirects)
             .chain(tickles.concat());

@@ -78,11 +78,13 @@ impl Plan<'_> {
 
     /// `None` if no bridge needs rules.
     pub fn build_bridge_table(&self, deselected: &SelectedTraffic) -> Option<Table> {
-        let guards_only = || self.list_tied_ports().next().map(|_| Table::new(BRIDGE));
+        let checks_only = || self.checks_ports().then(|| Table::new(BRIDGE));
         let mut table = self
             .build_lan_bridge_table(deselected)
-            .or_else(guards_only)?;
-        self.add_port_guards(&mut table);
+            .or_else(checks_only)?;
+        if self.checks_ports() {
+            self.add_port_chains(&mut table);
+        }
 
         table.remove_unmatchable_rules();
         Some(table)
@@ -128,11 +130,7 @@ impl Plan<'_> {
         table.add_set("named", self.local_pods().map(|(address, _)| address));
 
         let is_far = |rule: Rule, end| rule.not_in_set(end, "internal").not_in_set(end, "lans");
-        let mut rules = vec![
-            Rule::any()
-                .equals(Field::Meta(MetaKey::PacketType), [0])
-                .accept(),
-        ];
+        let mut rules = vec![Rule::any().is_for_host().accept()];
         rules.extend(match_peer_traffic(Source).map(|rule| rule.vmap(Source, "from-pods")));
         for (far, pod, map, pods) in [
             (Destination, Source, "from-pods", outward),
@@ -141,20 +139,6 @@ impl Plan<'_> {
             add_dispatch_map(&mut table, map, far, pods);
             rules.extend(for_both_families(|rule| is_far(rule, far).vmap(pod, map)));
         }
-        rules.extend(for_both_families(|rule| {
-            rule.in_set(Source, "named").accept()
-        }));
-        for pods in ["internal"]
-            .into_iter()
-            .chain(self.options.drops_unknown_pods.then_some("lans"))
-        {
-            rules.extend(for_both_families(|rule| {
-                is_far(rule.in_set(Source, pods), Destination).goto("unknown-source")
-            }));
-        }
-        // A bridge has no connection state.
-        self.add_unknown_source_chain(&mut table, |rule| rule);
-        table.add_chain("unknown", None, [Rule::any().counter().discard()]);
         table.add_chain("steer", Some(Hook::Filter(PreRouting, -300)), rules);
         self.restrict_bridge_ports(&mut table);
         Some(table)

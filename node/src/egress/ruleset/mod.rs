@@ -5,10 +5,11 @@
 //! | `families` | are the same for IPv4 and IPv6 |
 //! | `dispatch` | choose a chain by Pod and destination |
 //! | `marks` | borrow a packet's mark for the routing decision |
-//! | `unknown` | hold, drop or count the packets of unknown Pods |
+//! | `commands` | change sets without a transaction |
 //! | `measure` | count new connections along their path |
 //! | `floating_peers` | match the Pods that see each other's floating IPs |
-//! | `ties` | keep a floating IP from the next Pod with its Pod's address |
+//! | `identity` | check by which link a Pod's packets come and go |
+//! | `flush` | drop what escapes that check after `nft flush ruleset` |
 //! | `steer` | choose the route of a packet |
 //! | `ports` | choose source ports |
 //! | `snat` | apply SNAT, and check the result |
@@ -17,38 +18,39 @@
 //! | `guard` | protect egress IPs and the tunnel, and reset connections |
 //! | `links` | set the MAC addresses of frames in the tunnel and on a Linux bridge |
 
+mod commands;
 mod dispatch;
 mod families;
 mod floating;
 mod floating_peers;
+mod flush;
 mod guard;
 mod icmp_errors;
+mod identity;
 mod links;
 mod marks;
 mod measure;
 mod ports;
 mod snat;
 mod steer;
-mod ties;
-mod unknown;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use netlink_packet_netfilter::NetfilterProtoFamily;
 
+pub use self::commands::{COMMAND_MARK, COMMANDS, Command, TIMERS, Timer, build_timer_set};
 use self::dispatch::BYPASS_CHAIN;
 use self::families::for_both_families;
-pub use self::floating::{FLOATING_HERE, build_ended_sets, inbound_chain_name};
+pub use self::floating::{FLOATING, STALLED, inbound_chain_name};
 use self::floating_peers::match_peer_traffic;
-pub use self::guard::{MISDIRECTED, MISDIRECTED_TIMEOUT, build_nat_hook_table, build_reset_set};
+pub use self::flush::{BRIDGE_HOOKS, INET_HOOKS};
+pub use self::guard::{MISDIRECTED, MISDIRECTED_TIMEOUT, build_reset_set};
+pub use self::identity::{HOLD, PASSED, WAITING};
 pub use self::measure::{
     ANSWERED, ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, PathId,
 };
 pub use self::ports::could_burst_overflow_block;
-pub use self::unknown::{
-    HOLD_TIMEOUT, ON_HOLD, PASSED, SEEN_TIMEOUT, build_hold_sets, build_seen_set,
-};
 use super::fence;
 use super::plan::Plan;
 use crate::netlink::conntrack::UDP;
@@ -94,6 +96,15 @@ const REPLY: [u8; 1] = [1];
 const TCP_FLAGS: Field = Field::Transport(13, 1);
 const SYN: [u8; 1] = [2];
 const ACK: [u8; 1] = [0x10];
+
+/// `RTN_LOCAL`, a value of `fib daddr type`.
+const RTN_LOCAL: u32 = 2;
+
+/// Matches the packets for the Node itself. `RTN_BROADCAST` differs only in the last bit, so one
+/// lookup finds both.
+fn match_local_destination() -> Rule {
+    Rule::any().has_bits(Field::DestinationType, !1, RTN_LOCAL)
+}
 
 /// The name of the chain that counts the traffic from an egress IP.
 pub fn exit_chain_name(address: IpAddr) -> String {
@@ -162,7 +173,7 @@ impl Plan<'_> {
         self.add_snat_chains(&mut table);
         self.add_guard_chains(&mut table);
         self.add_floating_chains(&mut table);
-        self.add_link_guards(&mut table);
+        self.add_identity_chains(&mut table);
 
         table.remove_unmatchable_rules();
         table

@@ -5,13 +5,12 @@ use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
 use super::families::for_both_families;
-use super::floating;
 use super::measure::COUNT_ATTEMPT;
-use super::ties;
 use super::{
-    ASSURED, CONFIRMED, DNAT, NEW, NOTRACK, NOTRACK_CHAIN, REPLY, SELECTED, SNAT, SYN, TCP_FLAGS,
-    UNTRACKED, accept_unselected_pods, exit_chain_name,
+    ASSURED, CONFIRMED, DNAT, NOTRACK, NOTRACK_CHAIN, REPLY, RTN_LOCAL, SELECTED, SNAT, SYN,
+    TCP_FLAGS, UNTRACKED, accept_unselected_pods, exit_chain_name, match_local_destination,
 };
+use super::{floating, identity};
 use crate::egress::cooling_ports;
 use crate::egress::options::RouteClass;
 use crate::egress::plan::{Path, Plan, Verdict};
@@ -20,10 +19,6 @@ use crate::netlink::ip::Family;
 use crate::netlink::nft::Field::{self, Destination, OriginalSource, ReplyDestination, Source};
 use crate::netlink::nft::{Hook, Rule, Table};
 use crate::netlink::tunnel;
-
-/// `RTN_LOCAL`, a value of `fib daddr type`. `RTN_BROADCAST` differs only in the last bit, so one
-/// lookup finds both.
-const RTN_LOCAL: u32 = 2;
 
 fn match_syn(rule: Rule) -> Rule {
     rule.l4proto(TCP).has_any_of(TCP_FLAGS, SYN)
@@ -70,38 +65,26 @@ impl Plan<'_> {
 
         let mut rules: Vec<_> = self.neutralise_mark_rules().collect();
         rules.push(Rule::any().iifname(tunnel::NAME).goto("from-tunnel"));
-        rules.extend(ties::check_senders());
+        rules.extend(identity::check_senders());
+        rules.extend(self.check_mapped_connections());
         // Not before the tunnel's packets, whose sender may know that the Pod's IP is selected on
         // another Node by now.
         rules.extend(accept_unselected_pods());
         rules.push(Rule::any().equals(Field::Direction, REPLY).goto("replies"));
         rules.extend(self.steer_peer_traffic());
         rules.extend(self.exempt_rules());
-        rules.extend(self.drop_blocked_pods());
         // A connection with SNAT was forwarded, so its packets are spared the route lookup.
         rules.extend(for_both_families(|rule| {
             rule.has_any_of(Field::Status, SNAT).vmap(Source, "pods")
         }));
-        rules.push(
-            Rule::any()
-                .has_bits(Field::DestinationType, !1, RTN_LOCAL)
-                .accept(),
-        );
+        rules.push(match_local_destination().accept());
         rules.extend(for_both_families(|rule| rule.vmap(Source, "pods")));
-        rules.extend(self.transit_rules());
-        // A range is not exempt yet when its first Pod starts.
-        table.add_interval_set("pod-ranges", &self.orders.pod_ranges);
-        for sources in ["internal", "pod-ranges"] {
-            rules.extend(for_both_families(|rule| {
-                rule.in_set(Source, sources).goto("unknown-source")
-            }));
-        }
         table.add_chain(
             "steer",
             Some(Hook::Filter(PreRouting, self.options.hook_priority)),
             rules,
         );
-        self.add_unknown_source_chain(table, |rule| rule.has_any_of(Field::State, NEW));
+
         let to_tunnel = [drop_untracked()]
             .into_iter()
             .chain(self.route_class_rules(RouteClass::TUNNEL))
@@ -157,26 +140,6 @@ impl Plan<'_> {
             .flatten()
             .chain(floating::route_replies()),
         );
-    }
-
-    /// Rules that accept packets from other machines, which cannot be from an unknown Pod of this
-    /// Node.
-    fn transit_rules(&self) -> Vec<Rule> {
-        let mut rules = Vec::new();
-        for (index, uplink) in &self.uplinks {
-            if self.bridge_at(*index).is_some() {
-                // The packets of this Node's own Pods come in by such an uplink, too.
-                rules.extend(for_both_families(|rule| {
-                    rule.iifname(uplink).in_set(Destination, "lans").accept()
-                }));
-                rules.extend(for_both_families(|rule| {
-                    rule.iifname(uplink).in_set(Source, "nodes").accept()
-                }));
-            } else {
-                rules.push(Rule::any().iifname(uplink).accept());
-            }
-        }
-        rules
     }
 
     fn add_exit_chains(&self, table: &mut Table) {
@@ -245,7 +208,10 @@ impl Plan<'_> {
 }
 
 fn add_tunnel_input_chain(table: &mut Table) {
-    let mut rules = vec![Rule::any().equals(Field::Direction, REPLY).accept()];
+    let mut rules = vec![
+        Rule::any().equals(Field::Direction, REPLY).accept(),
+        Rule::any().set_priority(identity::CHECKED),
+    ];
     // A connection to a VIP of this Node never leaves it, so it must not count as one that
     // fails to.
     rules.extend(for_both_families(|rule| {

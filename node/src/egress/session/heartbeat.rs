@@ -43,6 +43,16 @@ impl Session {
         {
             extension.earlier_epochs = self.earlier_epochs.iter().cloned().collect();
         }
+        if let Some(stream) = &mut self.stream {
+            let status = &self.plane_status;
+            if stream.reported_sandboxes.as_ref() != Some(&status.sandboxes) {
+                stream.reported_sandboxes = Some(status.sandboxes.clone());
+                extension.sandboxes = Some(status.sandboxes.clone());
+            }
+            if std::mem::replace(&mut stream.asked, status.questions) != status.questions {
+                stream.unanswered = Some(status.questions);
+            }
+        }
         if let Some(millis) = report
             .last_lease_ms
             .as_mut()

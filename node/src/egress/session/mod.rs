@@ -97,6 +97,11 @@ struct Stream {
     last_enforced: u64,
     /// The routes for the first heartbeat, until that is sent.
     unreported_routes: Option<Vec<v1::PodRoute>>,
+    /// The sandboxes of the last heartbeat that had any.
+    reported_sandboxes: Option<v1::Sandboxes>,
+    /// As in [`DataPlaneStatus::questions`], until a grant follows the heartbeat that had them.
+    unanswered: Option<u64>,
+    asked: u64,
     has_granted: bool,
     /// A grant that waits for a removal from the fence, and whether it is the shutdown ack.
     grant: Option<(u32, Option<ShutdownAck>)>,
@@ -298,6 +303,9 @@ impl Session {
             },
             last_enforced: 0,
             unreported_routes: Some(routes),
+            reported_sandboxes: None,
+            unanswered: None,
+            asked: 0,
             has_granted: false,
             grant: None,
         });

@@ -41,6 +41,10 @@ impl Session {
         };
         if lease != 0 {
             stream.grant = Some((lease, ack));
+            if let Some(questions) = stream.unanswered.take() {
+                let stream = stream.received.stream;
+                self.orders.push(Event::Answered { questions, stream });
+            }
             self.witness
                 .record_grant(stream.lease, take(&mut order.is_leader_busy), now);
             self.idle_until = (take(&mut order.idle_ms) != 0).then(|| stream.pace.deadline());

@@ -420,7 +420,7 @@ impl Plane {
                 address: address.to_string(),
                 pod_ip: target.pod_ip.map(|ip| ip.to_string()).unwrap_or_default(),
                 pod_uid: target.uid.clone(),
-                revision: target.revision,
+                ..v1::FloatingIp::default()
             });
         self.orders.has_routes.then(|| items.collect())
     }

@@ -18,6 +18,7 @@ use crate::egress::fence::simulated::Kernel;
 use crate::egress::options::GatewayOptions;
 use crate::egress::session::{Input, Output, Session};
 use crate::egress::witness::Witness;
+use crate::netlink::monitor::Change;
 
 /// The Node's state that survives an agent restart, but not a reboot.
 #[derive(Default)]
@@ -86,7 +87,7 @@ impl Process {
                 Rc::default(),
             ),
             // The data plane reports the previous agent's state before the session sends anything.
-            events: vec![Event::KernelChanged],
+            events: vec![Event::KernelChanged(Change::Other)],
             is_plane_stalled: false,
             restart_lease: options.restart_lease,
             session: Session::new(options, fence, witness, Failpoints::default(), seed, now),

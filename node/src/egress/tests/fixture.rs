@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use holdfast_api::v1;
@@ -9,6 +10,8 @@ use ipnet::IpNet;
 use netlink_packet_route::link::LinkFlags;
 
 use crate::egress::desired_state::DesiredState;
+use crate::egress::identity::tags::Tag;
+use crate::egress::identity::{Guard, Interface, LocalPod};
 use crate::egress::options::{GatewayOptions, RouteClass};
 use crate::egress::plan::Plan;
 use crate::egress::routing::Exit;
@@ -61,6 +64,9 @@ impl Node {
             route_link: None,
             except: Vec::new(),
             drops_unknown_pods: false,
+            cni_results: PathBuf::new(),
+            own_namespace: "holdfast".to_owned(),
+            api_service: Some(ip("10.96.0.1")),
             keeps_without_quorum: false,
             asks_witnesses: true,
             keeps_source_ports: false,
@@ -122,6 +128,8 @@ impl Node {
             has_hairpin_mode: false,
             master: None,
             vlan: None,
+            group: 0,
+            peer_namespace: Some(0),
             flags: LinkFlags::Up | LinkFlags::LowerUp,
         };
         self.network.links.insert(index, link);
@@ -189,6 +197,31 @@ impl Node {
             ..v1::PodRoute::default()
         };
         self.desired.routes.insert(ip(address), route);
+    }
+
+    /// Closes the Node, and lets it find each of its Pods on a port of this bridge.
+    pub fn identify_pods(&mut self, bridge: u32) {
+        let local = self
+            .desired
+            .routes
+            .iter()
+            .filter(|(_, route)| route.node == "here");
+        for ((address, route), port) in local.zip(100..) {
+            let guard = Some(Guard {
+                link: bridge,
+                port: Some(port),
+            });
+            let pod = LocalPod {
+                uid: route.pod_uid.clone(),
+                interface: Some(Interface {
+                    tag: Tag(0x7600_0000 + port),
+                    guard,
+                }),
+                verdict: None,
+            };
+            self.desired.pods.by_ip.insert(*address, pod);
+        }
+        self.desired.pods.closed_ranges = self.desired.networks.iter().copied().collect();
     }
 
     /// Gives a Pod another route for some destinations. `egress` is as in [`Node::pod`], and its IP

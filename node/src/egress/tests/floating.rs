@@ -1,7 +1,8 @@
 //! Which mappings of floating IPs the kernel can guard.
 
 use super::fixture::{Node, ip};
-use crate::egress::floating::{FloatingPlan, Guard};
+use crate::egress::floating::FloatingPlan;
+use crate::egress::identity::Guard;
 
 #[test]
 fn only_a_pod_with_an_interface_of_its_own_has_a_guard() {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::fixture::{Node, ip};
+use super::fixture::{Node, UPLINK, ip};
 use crate::egress::fence::{self, LeaseDurations};
 use crate::netlink::nft::Table;
 
@@ -16,12 +16,14 @@ fn assert_golden(name: &str, node: &Node) {
         plan.build_inet_table(),
         plan.build_tunnel_table(),
         plan.build_fence_checks(),
+        plan.build_inet_hooks(),
     ];
     assert_listing(
         name,
         tables
             .into_iter()
-            .chain(plan.build_bridge_table(&BTreeMap::new())),
+            .chain(plan.build_bridge_table(&BTreeMap::new()))
+            .chain(plan.build_bridge_hooks()),
     );
 }
 
@@ -49,7 +51,6 @@ fn assert_listing(name: &str, tables: impl IntoIterator<Item = Table>) {
 #[test]
 fn golden_rules_of_a_node_with_routed_pods() {
     let mut node = Node::routed();
-    node.desired.awaits_pods = true;
     let limited = node.host("10.88.200.1", 1);
     limited.rate_bits_per_second = 8_000_000;
     limited.burst_bits = 80_000;
@@ -65,6 +66,7 @@ fn golden_rules_of_a_node_with_routed_pods() {
         node.destinations(pod, &["203.0.113.0/24"], Some(("10.88.200.1", "here")));
         node.destinations(pod, &["203.0.113.128/25"], Some(("10.88.200.2", "there")));
     }
+    node.identify_pods(3);
     assert_golden("routed", &node);
 }
 
@@ -78,6 +80,7 @@ fn golden_rules_of_a_node_with_bridged_pods_that_drops_unknown_ones() {
     node.pod("10.88.1.5", "here", Some(("10.88.200.2", "there")));
     node.pod("10.88.1.6", "here", Some(("10.88.200.2", "there")));
     node.destinations("10.88.1.6", &["203.0.113.0/24"], None);
+    node.identify_pods(UPLINK);
     assert_golden("bridged", &node);
 }
 

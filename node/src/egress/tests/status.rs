@@ -28,8 +28,11 @@ fn an_egress_node_reports_the_sources_of_many_pods_with_many_destinations() {
         node.destinations(&pod, &cidrs, egress);
     }
     let state = Arc::new(State::default());
-    Reporter::new(unbounded_channel().0, state.clone())
-        .record_plan(&node.plan(), OrderId::default());
+    Reporter::new(unbounded_channel().0, state.clone()).record_plan(
+        "here",
+        &node.plan(),
+        OrderId::default(),
+    );
     let routes = state.readings().routes.clone();
     assert_eq!(
         routes

@@ -28,6 +28,8 @@ fn links() -> BTreeMap<u32, Link> {
         let alias = String::new();
         Link {
             vlan: None,
+            group: 0,
+            peer_namespace: None,
             name,
             kind,
             alias,

@@ -7,7 +7,7 @@ use netlink_packet_core::{Nla, NlasIterator, Parseable};
 use netlink_packet_netfilter::nftables::{ExpressionAttribute, Expressions, ListAttribute};
 
 use super::rule::Rule;
-use super::table::{Table, Value};
+use super::table::{SetKind, Table, Value};
 use crate::netlink::ip::from_octets;
 
 /// Every expression uses the first register, so the listing omits it.
@@ -70,13 +70,28 @@ fn format_rule(rule: &Rule) -> String {
     expressions.join(" ")
 }
 
+fn format_key(kind: SetKind, key: &[u8]) -> String {
+    let format_address = |octets| from_octets(octets).expect("an address").to_string();
+
+    match key.split_last_chunk() {
+        Some((address, group)) if kind == SetKind::Grouped => {
+            format!(
+                "{} . {:#x}",
+                format_address(address),
+                u32::from_ne_bytes(*group)
+            )
+        }
+        _ => format_address(key),
+    }
+}
+
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "table {:?} {}", self.id.0, self.id.1)?;
         for (name, set) in &self.sets {
             writeln!(f, "  set {name} {:?}", set.kind)?;
             for (key, value) in &set.elements {
-                let key = from_octets(key).expect("only the keys of dynamic sets are no addresses");
+                let key = format_key(set.kind, key);
                 match value {
                     Value::None => writeln!(f, "    {key}")?,
                     value => writeln!(f, "    {key} {value:?}")?,

@@ -13,8 +13,8 @@ mod table;
 mod transaction;
 
 pub use present::{
-    Count, KernelTable, has_reverse_path_filter, is_parsable, look_up_elements, read_counters,
-    read_expiries, read_flows,
+    Count, KernelTable, has_reverse_path_filter, is_parsable, list_flowtable_links,
+    look_up_elements, read_counters, read_expiries, read_flows,
 };
 pub use rule::{Field, Rule};
 pub use table::{Hook, SetKind, Table, TableId, Value};

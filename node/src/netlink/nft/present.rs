@@ -1,10 +1,11 @@
 //! The current state of an nftables table, read from the kernel.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use netlink_packet_netfilter::NetfilterProtoFamily;
 use netlink_packet_netfilter::nftables::{
     ChainMessage, NfTablesMessage, RuleAttribute, RuleMessage, SetAttribute, SetElementList,
     SetElementMessage, SetMessage,
@@ -30,8 +31,13 @@ const NFTA_COUNTER_PACKETS: u16 = 2;
 const NFTA_FIB_FLAGS: u16 = 3;
 const NFTA_FIB_F_SADDR: u32 = 1;
 const NFTA_FIB_F_IIF: u32 = 8;
+const NFTA_FLOWTABLE_TABLE: u16 = 1;
+const NFTA_FLOWTABLE_NAME: u16 = 2;
+const NFTA_FLOWTABLE_HOOK: u16 = 3;
+const NFTA_FLOWTABLE_HOOK_DEVS: u16 = 3;
 const NFTA_SET_NAME: u16 = 2;
 const NFTA_SET_FLAGS: u16 = 3;
+const NFT_SET_INTERVAL: u32 = 0x4;
 const NFT_SET_EVAL: u32 = 0x20;
 const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
 const NFTA_SET_ELEM_KEY: u16 = 1;
@@ -47,6 +53,7 @@ const NFTA_VERDICT_CHAIN: u16 = 2;
 #[derive(Default)]
 pub struct KernelTable {
     pub(super) sets: BTreeMap<String, Elements>,
+    pub(super) interval_sets: BTreeSet<String>,
     /// The comment of each chain, and those of its rules.
     pub(super) chains: BTreeMap<String, (Option<String>, Vec<String>)>,
 }
@@ -90,15 +97,18 @@ impl KernelTable {
         let name = |payload: &[u8]| {
             let set = Attributes::from_netfilter(payload);
             let flags = set.get_array(NFTA_SET_FLAGS).map_or(0, u32::from_be_bytes);
-            Some((set.get_string(NFTA_SET_NAME)?, flags & NFT_SET_EVAL != 0))
+            Some((set.get_string(NFTA_SET_NAME)?, flags))
         };
         // An anonymous set belongs to another program's rule, and is removed with it.
         let names = ignore_not_found(netlink.dump("listing sets", table.message(sets), name))?;
-        for (set, is_dynamic) in names
+        for (set, flags) in names
             .into_iter()
             .filter(|(name, _)| !name.starts_with("__"))
         {
-            if is_dynamic {
+            if flags & NFT_SET_INTERVAL != 0 {
+                present.interval_sets.insert(set.clone());
+            }
+            if flags & NFT_SET_EVAL != 0 {
                 present.sets.insert(set, Elements::new());
                 continue;
             }
@@ -138,6 +148,10 @@ impl KernelTable {
             }
         }
         networks.into_iter().collect()
+    }
+
+    pub fn has_chain(&self, chain: &str) -> bool {
+        self.chains.contains_key(chain)
     }
 
     pub fn has_rule(&self, chain: &str, rule: &Rule) -> bool {
@@ -298,6 +312,29 @@ pub fn has_reverse_path_filter(netlink: &Netlink, table: TableId) -> io::Result<
     Ok(dump_rules(netlink, table, flags)?
         .iter()
         .any(|(_, flags)| flags & strict == strict))
+}
+
+/// The links of all flowtables, each with its table and its flowtable as `TABLE/FLOWTABLE`.
+pub fn list_flowtable_links(netlink: &Netlink) -> io::Result<Vec<(String, String)>> {
+    let everywhere = TableId(NetfilterProtoFamily::Unspec, "");
+    let message = everywhere.message(NfTablesMessage::GetFlowTable(Vec::new()));
+
+    let tables = netlink.dump("listing flowtables", message, |payload| {
+        let flowtable = Attributes::from_netfilter(payload);
+        let table = flowtable.get_string(NFTA_FLOWTABLE_TABLE)?;
+        let name = format!("{table}/{}", flowtable.get_string(NFTA_FLOWTABLE_NAME)?);
+
+        let hook = flowtable.get(NFTA_FLOWTABLE_HOOK)?;
+        let links = hook
+            .get(NFTA_FLOWTABLE_HOOK_DEVS)?
+            .entries()
+            .map(|(_, link)| {
+                let link = String::from_utf8_lossy(link.0);
+                (link.trim_end_matches('\0').to_owned(), name.clone())
+            });
+        Some(links.collect::<Vec<_>>())
+    })?;
+    Ok(tables.concat())
 }
 
 /// The attributes of a rule's first expression of this name.

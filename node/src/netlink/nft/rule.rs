@@ -45,6 +45,9 @@ pub enum Field {
     ReplySource,
     /// `ip saddr . ip daddr . th dport`.
     Flow,
+    /// `ip saddr . iifgroup` and `ip daddr . oifgroup`.
+    SourceAndGroup,
+    DestinationAndGroup,
     /// `ct state`, `ct status` and `ct direction`.
     State,
     Status,
@@ -223,6 +226,11 @@ impl Rule {
         self.equals(Field::Meta(MetaKey::Oifname), format!("{name}\0"))
     }
 
+    /// `meta iifkind KIND`.
+    pub fn iifkind(self, kind: &str) -> Rule {
+        self.equals(Field::Meta(MetaKey::Iifkind), format!("{kind}\0"))
+    }
+
     pub fn iif(self, index: u32) -> Rule {
         self.equals(Field::Meta(MetaKey::Iif), index.to_ne_bytes())
     }
@@ -259,6 +267,11 @@ impl Rule {
             DataAttribute::Value(priority.to_ne_bytes().into()),
         )
         .store_meta(MetaKey::Priority)
+    }
+
+    /// `meta pkttype host`.
+    pub fn is_for_host(self) -> Rule {
+        self.equals(Field::Meta(MetaKey::PacketType), [0])
     }
 
     /// `meta pkttype set host`.
@@ -360,12 +373,6 @@ impl Rule {
         self.load(Field::Destination)
             .look_up(map, Lookup::DestinationRegister(REGISTER))
             .push_raw("nat", nat)
-    }
-
-    /// Keeps the rule while its sets are empty.
-    pub fn keep_if_unmatchable(mut self) -> Rule {
-        self.required_sets.clear();
-        self
     }
 
     pub fn reject_with_tcp_reset(self) -> Rule {
@@ -483,6 +490,10 @@ impl Rule {
                     2,
                 ));
             }
+            Field::SourceAndGroup => return self.load_with_group(Field::Source, MetaKey::Iifgroup),
+            Field::DestinationAndGroup => {
+                return self.load_with_group(Field::Destination, MetaKey::Oifgroup);
+            }
             Field::State => ct(0, None),
             Field::Status => ct(2, None),
             Field::ConnectionId(other) => {
@@ -508,6 +519,14 @@ impl Rule {
             ),
         };
         self.push(load)
+    }
+
+    fn load_with_group(self, address: Field, group: MetaKey) -> Rule {
+        let register = Register::from(NFT_REG32_00 + self.family().address_len() / 4);
+        self.load(address).push(Expressions::Meta(vec![
+            Meta::Key(group),
+            Meta::DestinationRegister(register),
+        ]))
     }
 
     fn compare(self, operator: Operator, value: impl Into<Vec<u8>>) -> Rule {

@@ -49,6 +49,8 @@ pub enum SetKind {
     /// port.
     Flows,
     DynamicFlows,
+    /// Like `Plain`, but each key is an IP and the group of a link.
+    Grouped,
     ToMac,
     ToAddress,
     ToChain,
@@ -96,6 +98,9 @@ impl Chain {
 
 pub struct Table {
     pub id: TableId,
+    /// Whether it belongs to the socket that creates it. No other can change or flush it, and it is
+    /// deleted when that socket closes.
+    pub is_owned: bool,
     pub(super) sets: BTreeMap<String, Set>,
     pub(super) chains: BTreeMap<String, Chain>,
 }
@@ -104,6 +109,7 @@ impl Table {
     pub fn new(id: TableId) -> Table {
         Table {
             id,
+            is_owned: false,
             sets: BTreeMap::new(),
             chains: BTreeMap::new(),
         }
@@ -145,14 +151,29 @@ impl Table {
 
     /// A dynamic set of 32-bit numbers.
     pub fn add_number_set(&mut self, name: &str) {
+        self.add_timer_set(name, []);
+    }
+
+    /// The same, with numbers that expire.
+    pub fn add_timer_set(&mut self, name: &str, timers: impl IntoIterator<Item = (u32, Duration)>) {
+        let elements = timers
+            .into_iter()
+            .map(|(number, time)| (number.to_ne_bytes().into(), Value::Timeout(time)));
         self.sets.insert(
             name.to_owned(),
             Set {
                 family: None,
                 kind: SetKind::Dynamic,
-                elements: Elements::new(),
+                elements: elements.collect(),
             },
         );
+    }
+
+    /// A set of IPs with the groups of their links, for each family.
+    pub fn add_group_set(&mut self, name: &str, pairs: impl Iterator<Item = (IpAddr, u32)>) {
+        let keys =
+            pairs.map(|(address, group)| [&octets(address)[..], &group.to_ne_bytes()].concat());
+        self.add_sets(name, SetKind::Grouped, keys.map(|key| (key, Value::None)));
     }
 
     /// A map for each family.

@@ -1,6 +1,7 @@
 //! An atomic batch of nftables changes.
 
 use std::io;
+use std::net::IpAddr;
 
 use netlink_packet_core::{NLA_F_NESTED, NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_netfilter::nftables::{
@@ -15,8 +16,9 @@ use netlink_packet_netfilter::{
 
 use super::encoding::{element_list_message, encode_comment, encode_element};
 use super::present::KernelTable;
-use super::rule::{NFTA_RULE_EXPRESSIONS, Rule};
+use super::rule::{NFTA_RULE_EXPRESSIONS, Rule, family_set_name};
 use super::table::{Chain, Elements, Hook, Set, SetKind, Table, TableId, Value};
+use crate::netlink::ip::{Family, octets};
 use crate::netlink::socket::{Netlink, Requests, attribute};
 
 /// The elements of one message are one attribute, which has at most 64 KiB.
@@ -27,6 +29,7 @@ const IPV6: (u32, u32) = (8, 16);
 const MAC: (u32, u32) = (9, 6);
 const PORT: (u32, u32) = (13, 4);
 const MARK: (u32, u32) = (19, 4);
+const GROUP: (u32, u32) = (35, 4);
 const VERDICT: (u32, u32) = (0xffff_ff00, 16);
 
 pub struct Transaction(Requests);
@@ -51,12 +54,13 @@ impl Transaction {
     pub fn reconcile_table(&mut self, wanted: &Table, present: &KernelTable) {
         let id = wanted.id;
         if present.is_empty() {
-            self.push(
-                id,
-                "",
-                NLM_F_CREATE,
-                NfTablesMessage::NewTable(table_message(id)),
-            );
+            let mut message = table_message(id);
+            if wanted.is_owned {
+                message
+                    .attributes
+                    .push(TableAttribute::Flags(TableFlags::Owner));
+            }
+            self.push(id, "", NLM_F_CREATE, NfTablesMessage::NewTable(message));
         }
 
         let mut stale = Vec::new();
@@ -153,22 +157,22 @@ impl Transaction {
             .for_each(|(name, set)| self.add_set(wanted.id, name, set));
     }
 
-    /// Creates a table without sets that no other process can change or flush. It is deleted when
-    /// the socket closes.
-    pub fn create_owned_table(&mut self, wanted: &Table) {
-        let mut message = table_message(wanted.id);
-        message
-            .attributes
-            .push(TableAttribute::Flags(TableFlags::Owner));
-        self.push(
-            wanted.id,
-            "",
-            NLM_F_CREATE,
-            NfTablesMessage::NewTable(message),
-        );
-        for (name, chain) in &wanted.chains {
-            self.add_chain(wanted.id, name, chain);
-            self.replace_rules(wanted.id, name, &chain.rules);
+    /// Removes an IP from those of the chosen sets that have it as a key, or as the start of one.
+    pub fn remove_keys(
+        &mut self,
+        id: TableId,
+        present: &KernelTable,
+        address: IpAddr,
+        is_chosen: impl Fn(&str) -> bool,
+    ) {
+        let suffix = family_set_name("", Family::from_address(address));
+        let prefix = octets(address);
+
+        for (name, elements) in &present.sets {
+            if is_chosen(name) && name.ends_with(&suffix) && !present.interval_sets.contains(name) {
+                let keys = elements.keys().filter(|key| key.starts_with(&prefix));
+                self.remove_elements(id, name, keys);
+            }
         }
     }
 
@@ -181,14 +185,6 @@ impl Transaction {
             .sets
             .iter()
             .for_each(|(name, set)| self.replace_elements(wanted.id, name, &set.elements));
-    }
-
-    /// Removes these elements from their sets, whether or not the sets have them.
-    pub fn ensure_elements_absent(&mut self, unwanted: &Table) {
-        self.ensure_elements(unwanted);
-        for (name, set) in &unwanted.sets {
-            self.remove_elements(unwanted.id, name, set.elements.keys());
-        }
     }
 
     /// Adds these elements to their sets, whether or not the sets have them.
@@ -308,9 +304,11 @@ impl Transaction {
         if matches!(set.kind, SetKind::Flows | SetKind::DynamicFlows) {
             // Each part of a concatenation has six bits of its type.
             key = ((key.0 << 12) | (key.0 << 6) | PORT.0, 2 * key.1 + PORT.1);
+        } else if set.kind == SetKind::Grouped {
+            key = ((key.0 << 6) | GROUP.0, key.1 + GROUP.1);
         }
         let (flags, data) = match set.kind {
-            SetKind::Plain | SetKind::Flows => (SetFlags::empty(), None),
+            SetKind::Plain | SetKind::Flows | SetKind::Grouped => (SetFlags::empty(), None),
             SetKind::Intervals => (SetFlags::Interval, None),
             SetKind::Dynamic | SetKind::DynamicFlows => (SetFlags::Timeout | SetFlags::Eval, None),
             SetKind::ToMac => (SetFlags::Map, Some(MAC)),

@@ -53,7 +53,12 @@ impl Agent {
                 .iter()
                 .map(|(name, value)| format!("{name}={value}")),
         );
+        // An earlier release has no such option.
         command
+            .arg(format!(
+                "HOLDFAST_CNI_RESULTS_DIR={}",
+                self.path("cni-results")
+            ))
             .arg(&self.binary)
             .args(["agent", "--run-dir", &self.path("run")]);
         command
@@ -74,6 +79,7 @@ impl Agent {
             fs::create_dir_all(self.path(directory)).expect("a directory");
             agent.args([format!("--{directory}"), self.path(directory)]);
         }
+        fs::create_dir_all(self.path("cni-results")).expect("a directory");
         self.process = Some(Process::start(
             agent.args(["--metrics-listen", METRICS]).args(options),
         ));
@@ -124,13 +130,20 @@ impl Agent {
 
     /// Runs `holdfast agent --cleanup`.
     pub fn clean_up(&self) -> Ran {
-        run(self.command(&[]).arg("--cleanup"))
+        self.clean_up_with("agent-dir")
+    }
+
+    fn clean_up_with(&self, directory: &str) -> Ran {
+        run(self
+            .command(&[])
+            .args(["--cleanup", "--agent-dir", &self.path(directory)]))
     }
 
     /// Kills it, and removes all of it that a reboot would.
     pub fn power_off(&mut self) {
         self.kill();
-        self.clean_up().expect(0);
+        // Its disk stays as it is.
+        self.clean_up_with("no-disk").expect(0);
         fs::remove_dir_all(self.path("run")).expect("removes");
     }
 
