@@ -84,7 +84,7 @@ layouts! {
     #[cfg(not(feature = "next-rules"))]
     PoolUse: 1;
     #[cfg(feature = "next-rules")]
-    PoolUse: 7, formerly 1 as PoolUse1;
+    PoolUse: 8, formerly 1 as PoolUse1;
     RetiredRow: 1;
     GrantRow: 1;
     CoolingRow: 1;
@@ -159,7 +159,7 @@ impl From<FloatingRow1> for FloatingRow {
     }
 }
 
-/// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 7.
+/// Version 1 of the layout of [`PoolUse`]: that of a build without cluster version 8.
 #[cfg(feature = "next-rules")]
 #[derive(Serialize, serde::Deserialize)]
 struct PoolUse1 {

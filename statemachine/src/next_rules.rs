@@ -1,4 +1,4 @@
-//! A mock cluster version 7 for the upgrade tests, with one new row layout.
+//! A mock cluster version 8 for the upgrade tests, with one new row layout.
 //!
 //! Its new command is `SetAsideFor` with a new reason.
 //!

@@ -411,6 +411,20 @@ pub enum Rejection {
         /// The reason.
         why: Withheld,
     },
+    /// A lost Pod may still run with the address: R19.4.
+    #[error(
+        "{address} may still be in use by the deleted Pod {}/{} (UID {}): wait until its kubelet has had the time to \
+         stop it, or power off its Node and run `holdfast node fence {}`",
+        .pod.namespace, .pod.name, .pod.uid, .node.as_deref().unwrap_or("NODE")
+    )]
+    MayBeInUse {
+        /// The address.
+        address: IpAddr,
+        /// The lost Pod.
+        pod: PodRef,
+        /// Its Node, if that is known.
+        node: Option<Name>,
+    },
 }
 
 fn format_reasons(waiting: &[Waiting]) -> String {
@@ -487,6 +501,7 @@ impl Rejection {
             Rejection::Unreserved { .. } => "Unreserved",
             Rejection::InUse { .. } => "InUse",
             Rejection::AddressWithheld { .. } => "AddressWithheld",
+            Rejection::MayBeInUse { .. } => "MayBeInUse",
         }
     }
 }

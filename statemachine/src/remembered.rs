@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Millis;
 use crate::holder::Holder;
 use crate::set_aside::RETURN_PERIOD;
+use crate::{Millis, Name};
 
 /// The most remembered addresses of one Namespace, and also the most recorded ones: those of a
 /// dual-stack StatefulSet with the default limit of replicas.
@@ -13,7 +13,8 @@ pub const PER_NAMESPACE_MAX: usize = 20_000;
 /// The last static owner that freed an address: R28.4.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RememberedRow {
-    /// An ordinal, an Egress, or a Pod under the name of its identity.
+    /// An ordinal, an Egress, or a Pod under the name of its identity. See also
+    /// [`RememberedRow::without_owner`].
     pub owner: Holder,
     /// When it freed the address.
     pub since: Millis,
@@ -29,6 +30,22 @@ impl RememberedRow {
             since,
             was_confirmed,
         }
+    }
+
+    /// The row of an address that another kind of owner freed, and that returns to nobody: R28.11.
+    pub fn without_owner(since: Millis) -> RememberedRow {
+        RememberedRow::new(
+            Holder::Observed {
+                owner: Name::default(),
+            },
+            since,
+            false,
+        )
+    }
+
+    /// Whether a static owner freed the address.
+    pub fn has_owner(&self) -> bool {
+        !matches!(self.owner, Holder::Observed { .. })
     }
 
     /// When the ledger forgets it.

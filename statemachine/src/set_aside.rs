@@ -14,6 +14,9 @@ use crate::{Millis, Name};
 /// them: seven days.
 pub const RETURN_PERIOD: Millis = 7 * 24 * 60 * 60 * 1000;
 
+/// How long a freed floating IP stays in its Namespace: conntrack's timeout of a UDP stream.
+pub const QUARANTINE_PERIOD: Millis = 2 * 60 * 1000;
+
 /// The maximum number of addresses in one `SetAside` or `ReleaseSetAside`.
 pub const ADDRESSES_MAX: usize = 256;
 
@@ -38,6 +41,8 @@ pub enum SetAsideReason {
     InUse,
     /// No reason is stored below cluster version 5, or in mode antrea.
     Unknown,
+    /// It was a floating IP a moment ago, so only its Namespace can get it.
+    Quarantine,
     /// A mock next cluster version introduces it, for the tests of upgrades.
     #[cfg(feature = "next-rules")]
     Remark,
@@ -54,6 +59,7 @@ impl SetAsideReason {
         SetAsideReason::Conflict,
         SetAsideReason::PoolChange,
         SetAsideReason::InUse,
+        SetAsideReason::Quarantine,
         SetAsideReason::Unknown,
     ];
 
@@ -83,6 +89,10 @@ impl SetAsideReason {
             SetAsideReason::Conflict => ("conflict", "another host answered for it"),
             SetAsideReason::PoolChange => ("pool-change", "its pool was deleted or lost it"),
             SetAsideReason::InUse => ("in-use", "a deleted Pod may still run with it"),
+            SetAsideReason::Quarantine => (
+                "quarantine",
+                "it was a floating IP a moment ago, so only its Namespace can get it",
+            ),
             #[cfg(feature = "next-rules")]
             SetAsideReason::Remark => ("remark", "a test has asked for it"),
             SetAsideReason::Unknown => ("unknown", "no reason is stored, as in mode antrea"),

@@ -172,7 +172,10 @@ impl AbsentOwners<'_> {
             let free = row.addresses.iter().filter(|address| {
                 user.kind != UserKind::Sandbox
                     && !tables.grants().contains_key(address)
-                    && !tables.remembered().contains_key(address)
+                    && !tables
+                        .remembered()
+                        .get(address)
+                        .is_some_and(|row| row.has_owner())
             });
             items.extend(free.filter_map(|it| {
                 Some(SetAside::new(

@@ -3,9 +3,11 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
+use super::span::Tier;
 use super::{FreeSpace, Own, Pass, Run};
 use crate::address::number;
 use crate::command::Contiguity;
+use crate::row::RememberedRow;
 use crate::run_set::RunSet;
 
 /// The end of a range at which a search begins.
@@ -22,9 +24,14 @@ pub(crate) enum Direction {
 type Layers<'a> = [Cow<'a, RunSet>];
 
 impl FreeSpace {
-    pub(crate) fn set_remembered(&mut self, address: IpAddr, is_remembered: bool) {
+    pub(crate) fn set_remembered(&mut self, address: IpAddr, row: Option<&RememberedRow>) {
         if let Some(span) = self.span_mut(address) {
-            span.set_remembered(number(address), is_remembered);
+            span.set_remembered(Tier::Unused, number(address), row.is_some());
+            span.set_remembered(
+                Tier::Fresh,
+                number(address),
+                row.is_some_and(RememberedRow::has_owner),
+            );
         }
     }
 
@@ -56,23 +63,24 @@ impl FreeSpace {
             Some(vec![Run { first, count }])
         };
 
-        let fresh: Vec<_> = self
-            .spans
-            .iter()
-            .map(|span| span.fresh_for_owner(pass, own))
-            .collect();
-        if let Some(block) = find_block(&fresh) {
-            return Some(block);
+        let mut tiers = Vec::new();
+        for tier in [Some(Tier::Unused), Some(Tier::Fresh), None] {
+            let layers = self.spans.iter().map(|span| match tier {
+                Some(tier) => span.fresh_for_owner(tier, pass, own),
+                None => span.allocatable_for_owner(pass, own),
+            });
+            let layers: Vec<_> = layers.collect();
+
+            if let Some(block) = find_block(&layers) {
+                return Some(block);
+            }
+            tiers.push(layers);
         }
 
-        let all: Vec<_> = self
-            .spans
-            .iter()
-            .map(|span| span.allocatable_for_owner(pass, own))
-            .collect();
-        match (find_block(&all), contiguity) {
-            (None, Contiguity::Preferred) => self.pick_scattered(&fresh, &all, count, direction),
-            (block, _) => block,
+        if contiguity == Contiguity::Preferred {
+            self.pick_scattered(tiers, count, direction)
+        } else {
+            None
         }
     }
 
@@ -103,19 +111,18 @@ impl FreeSpace {
     /// Picks one address after another, as searches for single addresses would.
     fn pick_scattered(
         &self,
-        fresh: &Layers<'_>,
-        all: &Layers<'_>,
+        mut tiers: Vec<Vec<Cow<'_, RunSet>>>,
         count: u32,
         direction: Direction,
     ) -> Option<Vec<Run>> {
-        let available = all
+        let available = tiers
+            .last()?
             .iter()
             .fold(0u128, |sum, layer| sum.saturating_add(layer.count()));
         if available < count.into() {
             return None;
         }
 
-        let mut tiers = [fresh.to_vec(), all.to_vec()];
         let mut picked = Vec::new();
         for _ in 0..count {
             let address = tiers

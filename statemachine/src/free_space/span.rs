@@ -33,10 +33,36 @@ pub(super) struct Span {
     non_cooling: Option<RunSet>,
     /// `non_cooling` without headroom. Built lazily, too.
     clear: Option<RunSet>,
-    /// The addresses that a static owner has freed, whether or not they are free now: R28.4.
+    /// One for each [`Tier`].
+    memories: [Memory; 2],
+}
+
+/// The addresses that `reuse-last` prefers, the best first: R28.8.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Tier {
+    /// Those that are not remembered at all.
+    Unused,
+    /// Those that are not remembered for a static owner.
+    Fresh,
+}
+
+#[derive(Clone, Debug)]
+struct Memory {
+    /// The addresses that its tier leaves out, whether or not they are free now.
     remembered: RunSet,
-    /// `clear` without `remembered`. Built lazily, too.
+    /// `clear` without those. Built lazily, too.
     fresh: Option<RunSet>,
+}
+
+impl Memory {
+    fn insert_unremembered(&self, set: &mut RunSet, layer: &RunSet, first: u128, last: u128) {
+        for (first, last) in layer.runs_within(first, last) {
+            set.insert(first, last);
+            for (first, last) in self.remembered.runs_within(first, last) {
+                set.remove(first, last);
+            }
+        }
+    }
 }
 
 /// The end of a block.
@@ -62,11 +88,13 @@ impl PartialEq for Span {
             && self.tails == other.tails
             && self.headroom == other.headroom
             && layers(self) == layers(other)
-            && self.remembered.runs().eq(other.remembered.runs())
-            && self
-                .fresh_for_owner(Pass::Clear, Own::default())
-                .runs()
-                .eq(other.fresh_for_owner(Pass::Clear, Own::default()).runs())
+            && [Tier::Unused, Tier::Fresh].into_iter().all(|tier| {
+                let [one, another] =
+                    [self, other].map(|span| &span.memories[tier as usize].remembered);
+                let [fresh, other_fresh] = [self, other]
+                    .map(|span| span.fresh_for_owner(tier, Pass::Clear, Own::default()));
+                one.runs().eq(another.runs()) && fresh.runs().eq(other_fresh.runs())
+            })
     }
 }
 
@@ -86,8 +114,10 @@ impl Span {
             non_leaving: None,
             non_cooling: None,
             clear: None,
-            remembered: RunSet::new(),
-            fresh: None,
+            memories: std::array::from_fn(|_| Memory {
+                remembered: RunSet::new(),
+                fresh: None,
+            }),
         }
     }
 
@@ -165,35 +195,41 @@ impl Span {
     }
 
     /// The addresses that a pass may take for an owner, and that are neither remembered nor cooling.
-    pub(super) fn fresh_for_owner(&self, pass: Pass, own: Own<'_>) -> Cow<'_, RunSet> {
+    pub(super) fn fresh_for_owner(&self, tier: Tier, pass: Pass, own: Own<'_>) -> Cow<'_, RunSet> {
+        let memory = &self.memories[tier as usize];
         let layer = self.allocatable_for_owner(pass, Own { cooled: &[], ..own });
-        match (&self.fresh, &layer) {
+
+        match (&memory.fresh, &layer) {
             (None, _) => layer,
             (Some(fresh), Cow::Borrowed(_)) if pass == Pass::Clear => Cow::Borrowed(fresh),
             (Some(_), _) => {
                 let mut fresh = RunSet::new();
-                self.insert_unremembered(&mut fresh, &layer, 0, u128::MAX);
+                memory.insert_unremembered(&mut fresh, &layer, 0, u128::MAX);
                 Cow::Owned(fresh)
             }
         }
     }
 
-    pub(super) fn set_remembered(&mut self, x: u128, is_remembered: bool) {
-        if self.fresh.is_none() {
-            self.fresh = Some(self.allocatable_in_pass(Pass::Clear).clone());
+    pub(super) fn set_remembered(&mut self, tier: Tier, x: u128, is_remembered: bool) {
+        let at = tier as usize;
+        if self.memories[at].remembered.contains(x) == is_remembered {
+            return;
+        }
+        if self.memories[at].fresh.is_none() {
+            self.memories[at].fresh = Some(self.allocatable_in_pass(Pass::Clear).clone());
         }
 
         if is_remembered {
-            self.remembered.insert(x, x);
+            self.memories[at].remembered.insert(x, x);
         } else {
-            self.remembered.remove(x, x);
+            self.memories[at].remembered.remove(x, x);
         }
         self.update_fresh(x, x);
     }
 
     pub(super) fn count_remembered(&self) -> u128 {
         let length = |(first, last): (u128, u128)| last - first + 1;
-        let free = self
+        let free = self.memories[Tier::Fresh as usize]
             .remembered
             .runs()
             .flat_map(|(first, last)| self.free.runs_within(first, last));
@@ -210,23 +246,12 @@ impl Span {
 
     /// Follows a change of `clear` or `remembered` within `first..=last`.
     fn update_fresh(&mut self, first: u128, last: u128) {
-        if let Some(mut fresh) = self.fresh.take() {
-            fresh.remove(first, last);
-            self.insert_unremembered(
-                &mut fresh,
-                self.allocatable_in_pass(Pass::Clear),
-                first,
-                last,
-            );
-            self.fresh = Some(fresh);
-        }
-    }
-
-    fn insert_unremembered(&self, set: &mut RunSet, layer: &RunSet, first: u128, last: u128) {
-        for (first, last) in layer.runs_within(first, last) {
-            set.insert(first, last);
-            for (first, last) in self.remembered.runs_within(first, last) {
-                set.remove(first, last);
+        for at in 0..self.memories.len() {
+            if let Some(mut fresh) = self.memories[at].fresh.take() {
+                fresh.remove(first, last);
+                let clear = self.allocatable_in_pass(Pass::Clear);
+                self.memories[at].insert_unremembered(&mut fresh, clear, first, last);
+                self.memories[at].fresh = Some(fresh);
             }
         }
     }
@@ -236,15 +261,13 @@ impl Span {
         if !self.free.remove(x, x) && !self.idle.remove(x, x) {
             return false;
         }
-        for layer in [
+        let fresh = self.memories.iter_mut().map(|memory| &mut memory.fresh);
+        let layers = [
             &mut self.non_leaving,
             &mut self.non_cooling,
             &mut self.clear,
-            &mut self.fresh,
-        ]
-        .into_iter()
-        .flatten()
-        {
+        ];
+        for layer in layers.into_iter().chain(fresh).flatten() {
             layer.remove(x, x);
         }
         if let Some(last) = self.find_covering_tail(x) {

@@ -113,6 +113,7 @@ impl Ledger {
                 return Err(in_use_rejection(address, other, row));
             }
         }
+        self.check_no_lost_pod(attach, address)?;
         self.check_not_reported_by_other(attach, address)
     }
 

@@ -265,59 +265,25 @@ impl Ledger {
         pools: &[PoolId],
         asked: &[IpAddr],
     ) -> Result<Outcome, Rejection> {
-        let Claimant {
-            holder: new,
-            tenant,
-            ..
-        } = claimant;
+        let new = claimant.holder;
         let owner = OwnerKey::from_holder(new);
 
         let mut chosen: Vec<(PoolId, IpAddr)> = Vec::new();
         for family in Family::ALL {
             let of_family = self.pools_of_family(pools, family);
-            let by_name = asked.iter().find(|address| Family::of(**address) == family);
-            if let Some(returning) =
-                self.find_returning_address(claimant, &of_family, by_name.copied())
-            {
-                chosen.push(returning);
-            } else if let Some(address) = by_name {
-                let giving = if of_family.is_empty() {
-                    pools
-                } else {
-                    &of_family
-                };
-                let pool = self.check_requested_address(&owner, giving, *address)?;
-                if let Some(barred) =
-                    tenant.and_then(|tenant| self.find_tenant_denial(&pool, tenant, 1))
-                {
-                    return Err(Rejection::Barred(barred));
-                }
-                chosen.push((pool, *address));
-            } else if !of_family.is_empty() {
-                let open = match tenant
-                    .map(|tenant| self.partition_pools_by_access(&of_family, tenant, 1))
-                {
-                    None => of_family,
-                    Some((open, barred)) => {
-                        match barred.into_iter().next().filter(|_| open.is_empty()) {
-                            Some(first) => return Err(Rejection::Barred(first)),
-                            None => open,
-                        }
-                    }
-                };
-                let contiguity = Contiguity::Preferred;
-                let request = AllocationRequest {
-                    owner: &owner,
-                    pools: &open,
-                    count: 1,
-                    headroom: 0,
-                    contiguity,
-                    is_top_down: self.allocates_top_down(claimant, &open),
-                };
+            let requested = asked
+                .iter()
+                .copied()
+                .find(|address| Family::of(*address) == family);
+
+            if requested.is_some() || !of_family.is_empty() {
                 let found = self
-                    .find_free_addresses(&request)
-                    .and_then(|(pool, addresses)| Some((pool, *addresses.first()?)));
-                chosen.push(found.ok_or_else(|| self.exhausted_rejection(&open))?);
+                    .choose_address(claimant, pools, &of_family, requested)
+                    .or_else(|rejection| {
+                        self.find_quarantined_address(claimant, &of_family, requested)
+                            .ok_or(rejection)
+                    });
+                chosen.push(found?);
             }
         }
 
@@ -334,6 +300,56 @@ impl Ledger {
                 .push(Granted::single(pool, address, None, stamp.revision));
         }
         Ok(outcome)
+    }
+
+    /// The address of one family for a new owner. `of_family` are that family's `pools`.
+    fn choose_address(
+        &self,
+        claimant: Claimant<'_>,
+        pools: &[PoolId],
+        of_family: &[PoolId],
+        requested: Option<IpAddr>,
+    ) -> Result<(PoolId, IpAddr), Rejection> {
+        if let Some(returning) = self.find_returning_address(claimant, of_family, requested) {
+            return Ok(returning);
+        }
+        let owner = OwnerKey::from_holder(claimant.holder);
+
+        if let Some(address) = requested {
+            let giving = if of_family.is_empty() {
+                pools
+            } else {
+                of_family
+            };
+            let pool = self.check_requested_address(&owner, giving, address)?;
+            return match claimant
+                .tenant
+                .and_then(|tenant| self.find_tenant_denial(&pool, tenant, 1))
+            {
+                Some(barred) => Err(Rejection::Barred(barred)),
+                None => Ok((pool, address)),
+            };
+        }
+
+        let (open, barred) = match claimant.tenant {
+            Some(tenant) => self.partition_pools_by_access(of_family, tenant, 1),
+            None => (of_family.to_vec(), Vec::new()),
+        };
+        if let Some(first) = barred.into_iter().next().filter(|_| open.is_empty()) {
+            return Err(Rejection::Barred(first));
+        }
+
+        let request = AllocationRequest {
+            owner: &owner,
+            pools: &open,
+            count: 1,
+            headroom: 0,
+            contiguity: Contiguity::Preferred,
+            is_top_down: self.allocates_top_down(claimant, &open),
+        };
+        self.find_free_addresses(&request)
+            .and_then(|(pool, addresses)| Some((pool, *addresses.first()?)))
+            .ok_or_else(|| self.exhausted_rejection(&open))
     }
 
     /// Returns the pool of an explicitly requested address, if the owner may have it: R4.16.

@@ -11,7 +11,7 @@ use crate::row::{
     ConfirmedRow, CoolingRow, EgressRow, GrantRow, IdentityRow, PoolUse, RememberedRow, RetiredRow,
     SetAsideReason,
 };
-use crate::set_aside::RETURN_PERIOD;
+use crate::set_aside::{QUARANTINE_PERIOD, RETURN_PERIOD};
 use crate::stamp::Stamp;
 use crate::{Name, Range};
 
@@ -140,14 +140,22 @@ impl Ledger {
         // A Pod may still run with the address, so no deadline may open it to other owners: R19.9.
         let is_kept = self.may_be_in_use(address);
         let since = self.now.time;
-        let until = (cool_down > 0 && !is_kept).then(|| since.saturating_add(cool_down));
-        let strict = until.is_some()
+        let is_strict = cool_down > 0
             && is_usable
             && self
                 .tables()
                 .pools()
                 .get(&pool)
                 .is_some_and(|row| row.wanted.strict);
+        let is_quarantined = !is_strict && self.needs_quarantine(&holder);
+
+        let cool_down = if is_quarantined {
+            QUARANTINE_PERIOD
+        } else {
+            cool_down
+        };
+        let until = (cool_down > 0 && !is_kept).then(|| since.saturating_add(cool_down));
+        let strict = until.is_some() && (is_strict || is_quarantined);
 
         let stamp = self.emit(Event::Released {
             address,
@@ -163,6 +171,8 @@ impl Ledger {
         let was_confirmed = self.remove::<ConfirmedRow>(&address).is_some();
         if let Some(owner) = self.find_static_owner(address, &holder) {
             self.remember_address(address, owner, was_confirmed);
+        } else {
+            self.remember_use(address, &pool);
         }
 
         self.remove::<GrantRow>(&address);
@@ -173,6 +183,7 @@ impl Ledger {
         if is_kept || until.is_some() {
             let reason = match holder {
                 Holder::Egress { .. } if !is_usable => SetAsideReason::PoolChange,
+                _ if is_quarantined => SetAsideReason::Quarantine,
                 _ => SetAsideReason::CoolDown,
             };
             let row = CoolingRow {

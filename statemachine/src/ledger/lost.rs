@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::Ledger;
 use super::rejections::{malformed, unknown};
+use crate::attachment::Attach;
 use crate::change::{Cause, Event};
 use crate::command::{Fence, Kubelet, LosePod};
 use crate::holder::PodRef;
@@ -136,6 +137,29 @@ impl Ledger {
     pub(super) fn may_be_in_use(&self, address: IpAddr) -> bool {
         self.tables().lost().contains_key(&address)
             || self.derived().attached_to(address).next().is_some()
+    }
+
+    /// Rejects an address that another, lost Pod may still run with: R19.4.
+    pub(super) fn check_no_lost_pod(
+        &self,
+        attach: &Attach,
+        address: IpAddr,
+    ) -> Result<(), Rejection> {
+        let row = self
+            .tables()
+            .lost()
+            .get(&address)
+            .filter(|_| rules::waits_for_lost_pods(self.now.rules));
+        let mut pods = row.into_iter().flat_map(|row| &row.pods);
+
+        match pods.find(|lost| lost.pod.uid != attach.pod.uid) {
+            Some(lost) => Err(Rejection::MayBeInUse {
+                address,
+                pod: lost.pod.clone(),
+                node: lost.node.clone(),
+            }),
+            None => Ok(()),
+        }
     }
 
     /// The row of an address that is still retained, although no Pod can be running with it.

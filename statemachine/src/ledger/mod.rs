@@ -42,6 +42,7 @@ mod plan;
 mod pods;
 mod pools;
 mod preview;
+mod quarantine;
 mod records;
 mod rejections;
 mod release;
@@ -328,7 +329,7 @@ impl Ledger {
             self.now.cause = Cause::Deadline;
             match deadline {
                 Deadline::Retention(id, ordinal) => self.end_retention(&id, ordinal),
-                Deadline::CoolDown(address) => self.end_cool_down(address),
+                Deadline::CoolDown(address) => self.expire_cool_down(address),
                 Deadline::LostPods(address) => self.expire_lost_pods(address),
                 Deadline::Attachments(node) => self.end_first_attachment(&node),
                 Deadline::Remembered(address) => self.expire_row::<RememberedRow>(&address),

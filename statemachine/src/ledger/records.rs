@@ -88,7 +88,7 @@ impl Ledger {
         if let Some(row) = tables
             .remembered()
             .get(address)
-            .filter(|_| self.reuses_last(pool))
+            .filter(|row| row.has_owner() && self.reuses_last(pool))
         {
             return !owner.is_succeeded_by(&row.owner, None);
         }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::Ledger;
-use super::derived::previous_owners::namespace_of;
+use super::derived::previous_owners::find_memory_scope;
 use crate::free_space::FreeSpace;
 use crate::remembered::PER_NAMESPACE_MAX;
 use crate::row::{AllocationOrder, Holder, RememberedRow};
@@ -51,7 +51,7 @@ impl Ledger {
         self.tables()
             .remembered()
             .get(&address)
-            .filter(|_| space.is_free(address) && !space.is_cooling(address))
+            .filter(|row| row.has_owner() && space.is_free(address) && !space.is_cooling(address))
     }
 
     /// The number of a pool's addresses for which [`Ledger::find_remembered_owner`] finds one.
@@ -82,11 +82,33 @@ impl Ledger {
         if !self.remembers_owners() {
             return;
         }
-        let namespace = namespace_of(&owner);
-        self.put(
+        self.put_memory(
             address,
             RememberedRow::new(owner, self.now.time, was_confirmed),
         );
+    }
+
+    /// Remembers that any other owner has used an address, unless a static one has: R28.11.
+    pub(super) fn remember_use(&mut self, address: IpAddr, pool: &PoolId) {
+        if rules::remembers_all_uses(self.now.rules)
+            && self.reuses_last(pool)
+            && !self.has_static_memory(address)
+        {
+            self.put_memory(address, RememberedRow::without_owner(self.now.time));
+        }
+    }
+
+    /// Whether an address is remembered for a static owner.
+    pub fn has_static_memory(&self, address: IpAddr) -> bool {
+        self.tables()
+            .remembered()
+            .get(&address)
+            .is_some_and(|row| row.has_owner())
+    }
+
+    fn put_memory(&mut self, address: IpAddr, row: RememberedRow) {
+        let namespace = find_memory_scope(&row);
+        self.put(address, row);
 
         // A Namespace can push out only its own addresses.
         let index = &self.derived().previous_owners;

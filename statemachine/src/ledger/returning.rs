@@ -267,8 +267,7 @@ impl Ledger {
         let may_take = |address: IpAddr| {
             let tables = self.tables();
             was_held(first)
-                || !(tables.cooling().contains_key(&address)
-                    || tables.remembered().contains_key(&address))
+                || !(tables.cooling().contains_key(&address) || self.has_static_memory(address))
         };
         let range = self
             .spaces()

@@ -138,8 +138,10 @@ impl Ledger {
             .cooling()
             .get(&address)
             .filter(CoolingRow::is_closed)?;
-        let is_own = !matches!(owner, OwnerKey::Reservation(_))
-            && OwnerKey::from_holder(&row.former) == *owner;
+        let is_own = match owner {
+            OwnerKey::Reservation(id) => self.is_quarantined_for(address, &id.namespace),
+            _ => OwnerKey::from_holder(&row.former) == *owner,
+        };
         (!is_own).then_some(row.former)
     }
 

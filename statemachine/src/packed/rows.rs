@@ -100,8 +100,9 @@ pack_enum!(SetAsideReason {
     6 => PoolChange,
     7 => InUse,
     8 => Unknown,
+    9 => Quarantine,
     #[cfg(feature = "next-rules")]
-    9 => Remark,
+    10 => Remark,
 });
 
 impl Pack for ConfirmedRow {

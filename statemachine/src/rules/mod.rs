@@ -24,19 +24,36 @@ use crate::adopt::Adopt;
 use crate::command::Extended;
 use crate::entry::{Action, Command};
 use crate::outcome::Rejection;
+use crate::set_aside::SetAsideReason;
 
 /// The highest cluster version that this build supports.
-pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 7 } else { 6 };
+pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 8 } else { 7 };
 
 /// The lowest cluster version under which this build serves. It applies the entries of a stored log
 /// under earlier ones, and its leader then raises the version.
 pub const FLOOR: Rules = 6;
 
-/// With cluster version 7, a named owner's address comes from the last of the pools that it names,
+/// From cluster version 7 on, an Attach waits for a lost Pod as it does for an attachment: R19.4.
+pub(crate) fn waits_for_lost_pods(in_force: Rules) -> bool {
+    in_force >= 7
+}
+
+/// From cluster version 7 on, a freed floating IP stays in its Namespace for a while: R29.22.
+pub(crate) fn quarantines_floating_ips(in_force: Rules) -> bool {
+    in_force >= 7
+}
+
+/// From cluster version 7 on, `reuse-last` also avoids the addresses that other owners than static
+/// ones have freed: R28.11.
+pub(crate) fn remembers_all_uses(in_force: Rules) -> bool {
+    in_force >= 7
+}
+
+/// With cluster version 8, a named owner's address comes from the last of the pools that it names,
 /// instead of the first.
 #[cfg(feature = "next-rules")]
 pub fn last_pool_first(in_force: Rules) -> bool {
-    in_force >= 7
+    in_force >= 8
 }
 
 /// Rejects a command that needs a cluster version above the active one.
@@ -90,7 +107,8 @@ impl Action {
                 ("PutPool", options.cluster_version())
             }
             #[cfg(feature = "next-rules")]
-            Action::SetAsideFor(crate::set_aside::SetAsideReason::Remark, _) => ("Remark", 7),
+            Action::SetAsideFor(SetAsideReason::Remark, _) => ("Remark", 8),
+            Action::SetAsideFor(SetAsideReason::Quarantine, _) => ("SetAside", 7),
             Action::SetAsideFor(..) => ("SetAside", 5),
             Action::Confirm(_) => ("Confirm", 5),
             Action::Float(_) => ("Float", 5),

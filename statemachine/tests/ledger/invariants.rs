@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::{Kubelet, Reserve, ReserveSpec, Retention, StatefulSetId};
 use holdfast_statemachine::row::{
-    EgressItemRow, Holder, OrdinalRow, Policy, ReservationRow, Settings,
+    EgressItemRow, Holder, OrdinalRow, Policy, ReservationRow, SetAsideReason, Settings,
 };
 use holdfast_statemachine::{
     Action, Change, Command, Entry, Event, Family, Key, Name, PoolId, Range, Row,
@@ -472,8 +472,11 @@ fn closed_addresses_go_to_their_former_holders(
             }
             (former, holder) => crate::model::same_owner(former, holder),
         };
+        let is_quarantined =
+            before.get(&Key::Reason(*address)) == Some(&Row::Reason(SetAsideReason::Quarantine));
+        let stays_in_namespace = is_quarantined && row.former.namespace() == holder.namespace();
         prop_assert!(
-            !row.is_closed() || is_own,
+            !row.is_closed() || is_own || stays_in_namespace,
             "{address} is closed for {}, and {holder} gets it",
             row.former
         );

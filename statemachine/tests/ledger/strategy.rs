@@ -270,7 +270,7 @@ fn action() -> BoxedStrategy<Action> {
         1 => mode().prop_map(|mode| Action::Adopt(Adopt::Begin { mode })),
         4 => held(),
         2 => Just(Action::Adopt(Adopt::End)),
-        1 => (0..7_u32).prop_map(|to| Action::RaiseRules(RaiseRules { to })),
+        1 => (0..8_u32).prop_map(|to| Action::RaiseRules(RaiseRules { to })),
         4 => lose_pod(),
         4 => of_agent(),
         1 => put_sessions(),

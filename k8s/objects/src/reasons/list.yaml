@@ -451,6 +451,9 @@ agentRejections:
   - reason: InUse
     meaning: Another Pod sandbox still has the IP.
     remedy: Wait until it stops, or power its Node off and run `holdfast node fence`.
+  - reason: MayBeInUse
+    meaning: A Pod that was deleted by force may still run with the IP, which it did not get from `holdfast-ipam`.
+    remedy: Wait until its kubelet has had the time to stop it, or power its Node off and run `holdfast node fence`.
   - reason: Unreserved
     meaning: No IP is reserved for the Pod's ordinal yet.
     remedy: Check the StatefulSet's Reservation.

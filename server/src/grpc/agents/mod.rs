@@ -629,9 +629,9 @@ impl AgentService {
                 return ControlFlow::Break(AttachError::NotYet(why));
             }
             // The previous Pod's DEL, or a pool that was made with the Pod, may be a moment late.
-            late @ (Rejection::InUse { .. } | Rejection::Unknown { .. }) => {
-                rejection_status(&late).into()
-            }
+            late @ (Rejection::InUse { .. }
+            | Rejection::MayBeInUse { .. }
+            | Rejection::Unknown { .. }) => rejection_status(&late).into(),
             rejection => {
                 return ControlFlow::Break(
                     self.node

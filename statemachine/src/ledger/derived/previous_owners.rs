@@ -35,6 +35,16 @@ pub(in crate::ledger) fn namespace_of(owner: &Holder) -> Name {
     owner.namespace().cloned().unwrap_or_default()
 }
 
+/// The Namespace against whose limit a row counts. Those without an owner share a name that no
+/// Namespace can have.
+pub(in crate::ledger) fn find_memory_scope(row: &RememberedRow) -> Name {
+    if row.has_owner() {
+        namespace_of(&row.owner)
+    } else {
+        "*".into()
+    }
+}
+
 /// A count for each key. None is 0.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::ledger) struct Counts<K>(BTreeMap<K, usize>);
@@ -113,12 +123,14 @@ impl PreviousOwners {
         row: &RememberedRow,
         is_added: bool,
     ) {
-        let namespace = namespace_of(&row.owner);
+        let namespace = find_memory_scope(row);
         self.remembered_per_namespace.count(&namespace, is_added);
         self.remembered_by_age
             .set(&((namespace, row.since), address), is_added);
-        self.remembered_by_owner
-            .set(&(locate_owner(&row.owner), address), is_added);
+        if row.has_owner() {
+            self.remembered_by_owner
+                .set(&(locate_owner(&row.owner), address), is_added);
+        }
     }
 
     /// Adds or removes a displaced owner.

@@ -390,7 +390,7 @@ impl Derive for RememberedRow {
                 .set(&(row.until(), Deadline::Remembered(*address)), is_added);
         }
 
-        derived.spaces.set_remembered(*address, new.is_some());
+        derived.spaces.set_remembered(*address, new);
         derived.requeue_if_named(*address);
     }
 }

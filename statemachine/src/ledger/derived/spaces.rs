@@ -7,6 +7,7 @@ use super::sets::{insert_into, remove_from};
 use crate::free_space::FreeSpace;
 use crate::object::{PoolId, StatefulSetId};
 use crate::row::CoolingRow;
+use crate::row::RememberedRow;
 use crate::{Family, Range, Tables};
 
 /// The free space of all pools. Effective and retired ranges never overlap, because overlapping
@@ -150,10 +151,10 @@ impl Spaces {
         }
     }
 
-    pub(super) fn set_remembered(&mut self, address: IpAddr, is_remembered: bool) {
+    pub(super) fn set_remembered(&mut self, address: IpAddr, row: Option<&RememberedRow>) {
         let pool = self.effective.pool_containing(address);
         if let Some(space) = pool.and_then(|pool| self.pools.get_mut(pool)) {
-            space.set_remembered(address, is_remembered);
+            space.set_remembered(address, row);
         }
     }
 
@@ -240,8 +241,8 @@ impl Spaces {
             for (address, row) in tables.cooling().range(range.first()..=range.last()) {
                 mark_cooling_or_closed(&mut space, address, &row);
             }
-            for address in tables.remembered().keys_in(range.first()..=range.last()) {
-                space.set_remembered(address, true);
+            for (address, row) in tables.remembered().range(range.first()..=range.last()) {
+                space.set_remembered(address, Some(&row));
             }
         }
         if now.is_empty() {

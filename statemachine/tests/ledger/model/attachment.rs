@@ -209,6 +209,23 @@ impl Model {
                 });
             }
 
+            // So is one that a lost Pod may run with: R19.4.
+            let mut lost = self
+                .lost
+                .get(&one.address)
+                .into_iter()
+                .flat_map(|row| &row.pods);
+            if let Some(lost) = lost.find(|lost| lost.pod.uid != attach.pod.uid)
+                && self.clock.rules >= 7
+                && is_new
+            {
+                return Err(Rejection::MayBeInUse {
+                    address: one.address,
+                    pod: lost.pod.clone(),
+                    node: lost.node.clone(),
+                });
+            }
+
             // An address that another sandbox names is withheld: R25.22.
             let itself = format!(
                 "Pod {}/{} on Node {}",

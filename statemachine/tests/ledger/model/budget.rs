@@ -55,7 +55,7 @@ impl Model {
             {
                 None => return,
                 Some((_, Passed::Retention(id, ordinal))) => self.end_retention(&id, ordinal),
-                Some((_, Passed::CoolDown(address))) => self.end_cooling(address),
+                Some((_, Passed::CoolDown(address))) => self.expire_cooling(address),
                 Some((_, Passed::LostPods(address))) => self.end_lost_pods(address),
                 Some((_, Passed::Attachment(id))) => self.end_attachment(&id),
                 Some((_, Passed::Remembered(address))) => {

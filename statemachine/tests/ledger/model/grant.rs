@@ -246,18 +246,10 @@ impl Model {
         grant: &Grant,
         pools: &[PoolId],
     ) -> Verdict {
-        let asked = &grant.addresses;
-        let labels = match &grant.owner {
-            Owner::Named { .. } => Labels::new(),
-            Owner::Pod(pod) => pod.namespace_labels.clone(),
-        };
-        let barred = |model: &Model, pool: &PoolId| match &grant.owner {
-            Owner::Named { .. } => None,
-            Owner::Pod(pod) => model.barred(pool, &pod.namespace, &pod.namespace_labels, 1),
-        };
         let mut found = Vec::new();
         for family in Family::ALL {
-            let asked = asked
+            let asked = grant
+                .addresses
                 .iter()
                 .copied()
                 .find(|address| Family::of(*address) == family);
@@ -266,57 +258,13 @@ impl Model {
                 .filter(|pool| self.family(pool) == family)
                 .cloned()
                 .collect();
-            if let Some(returning) = self.returning((owner, identity), &labels, &of_family, asked) {
-                found.push(returning);
-            } else if let Some(address) = asked {
-                let pool = of_family.iter().find(|pool| self.gives(pool, address));
-                let named = if of_family.is_empty() {
-                    pools.to_vec()
-                } else {
-                    of_family.clone()
-                };
-                let pool = pool.ok_or(Rejection::AddressOutside {
-                    address,
-                    pools: named,
-                })?;
-                if let Some(by) = self.taken_by(address, owner) {
-                    return Err(Rejection::AddressHeld { address, by });
-                }
-                if let Some(why) = self.withheld_by_name(address, owner) {
-                    return Err(Rejection::AddressWithheld { address, why });
-                }
-                if let Some(why) = barred(self, pool) {
-                    return Err(Rejection::Barred(why));
-                }
-                found.push((pool.clone(), address));
-            } else if !of_family.is_empty() {
-                let open: Vec<PoolId> = of_family
-                    .iter()
-                    .filter(|pool| barred(self, pool).is_none())
-                    .cloned()
-                    .collect();
-                let Some(last) = open.last() else {
-                    return Err(Rejection::Barred(
-                        barred(self, &of_family[0]).expect("none is open"),
-                    ));
-                };
-                let wanted = Wanted {
-                    owner,
-                    goes_down: self.goes_down(owner, identity, &open),
-                    count: 1,
-                    headroom: 0,
-                    block_required: false,
-                };
-                let one = self.search(&wanted, &open).ok_or_else(|| {
-                    let room = self.room(last, 1);
-                    Rejection::PoolExhausted {
-                        pool: room.pool,
-                        needed: room.needed,
-                        free: room.free,
-                        largest_free_run: room.largest_free_run,
-                    }
-                })?;
-                found.extend(one);
+
+            match self.choose_one((owner, identity), grant, pools, &of_family, asked) {
+                Ok(one) => found.extend(one),
+                Err(rejection) => found.push(
+                    self.quarantined(owner, grant, &of_family, asked)
+                        .ok_or(rejection)?,
+                ),
             }
         }
         let addresses: Vec<IpAddr> = found.iter().map(|(_, address)| *address).collect();
@@ -325,6 +273,111 @@ impl Model {
             self.take_as(address, &pool, owner, identity);
         }
         Ok(Outcome::default())
+    }
+
+    /// The address of one family, if it has pools or a requested address.
+    fn choose_one(
+        &self,
+        (owner, identity): (&Holder, Option<&Name>),
+        grant: &Grant,
+        pools: &[PoolId],
+        of_family: &[PoolId],
+        asked: Option<IpAddr>,
+    ) -> Result<Vec<(PoolId, IpAddr)>, Rejection> {
+        let labels = match &grant.owner {
+            Owner::Named { .. } => Labels::new(),
+            Owner::Pod(pod) => pod.namespace_labels.clone(),
+        };
+        let barred = |pool: &PoolId| match &grant.owner {
+            Owner::Named { .. } => None,
+            Owner::Pod(pod) => self.barred(pool, &pod.namespace, &pod.namespace_labels, 1),
+        };
+
+        if let Some(returning) = self.returning((owner, identity), &labels, of_family, asked) {
+            return Ok(vec![returning]);
+        }
+        if let Some(address) = asked {
+            let pool = of_family.iter().find(|pool| self.gives(pool, address));
+            let named = if of_family.is_empty() {
+                pools
+            } else {
+                of_family
+            };
+            let pool = pool.ok_or(Rejection::AddressOutside {
+                address,
+                pools: named.to_vec(),
+            })?;
+            if let Some(by) = self.taken_by(address, owner) {
+                return Err(Rejection::AddressHeld { address, by });
+            }
+            if let Some(why) = self.withheld_by_name(address, owner) {
+                return Err(Rejection::AddressWithheld { address, why });
+            }
+            if let Some(why) = barred(pool) {
+                return Err(Rejection::Barred(why));
+            }
+            return Ok(vec![(pool.clone(), address)]);
+        }
+        if of_family.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let open: Vec<PoolId> = of_family
+            .iter()
+            .filter(|pool| barred(pool).is_none())
+            .cloned()
+            .collect();
+        let Some(last) = open.last() else {
+            return Err(Rejection::Barred(
+                barred(&of_family[0]).expect("none is open"),
+            ));
+        };
+        let wanted = Wanted {
+            owner,
+            goes_down: self.goes_down(owner, identity, &open),
+            count: 1,
+            headroom: 0,
+            block_required: false,
+        };
+        self.search(&wanted, &open).ok_or_else(|| {
+            let room = self.room(last, 1);
+            Rejection::PoolExhausted {
+                pool: room.pool,
+                needed: room.needed,
+                free: room.free,
+                largest_free_run: room.largest_free_run,
+            }
+        })
+    }
+
+    /// What a floating owner that gets nothing else takes over within its Namespace: R29.23.
+    fn quarantined(
+        &self,
+        owner: &Holder,
+        grant: &Grant,
+        pools: &[PoolId],
+        asked: Option<IpAddr>,
+    ) -> Option<(PoolId, IpAddr)> {
+        let Owner::Pod(pod) = &grant.owner else {
+            return None;
+        };
+        let mut open = pools.iter().filter(|pool| {
+            owner.is_floating()
+                && self
+                    .barred(pool, &pod.namespace, &pod.namespace_labels, 0)
+                    .is_none()
+        });
+
+        open.find_map(|pool| {
+            let usable = self.cooling.iter().filter(|(address, _)| {
+                self.gives(pool, **address)
+                    && asked.is_none_or(|asked| asked == **address)
+                    && self.is_quarantined_for(**address, owner)
+                    && self.withheld_by_name(**address, owner).is_none()
+            });
+            let (address, _) = usable.min_by_key(|(address, row)| (row.since, **address))?;
+            Some((pool.clone(), *address))
+        })
     }
 
     /// Unbinds a Pod, or releases an owner's addresses: R7.9 to R7.12, R9.15 to R9.17.

@@ -110,6 +110,12 @@ impl Model {
         }
     }
 
+    pub(super) fn is_remembered_for_owner(&self, address: IpAddr) -> bool {
+        self.remembered
+            .get(&address)
+            .is_some_and(RememberedRow::has_owner)
+    }
+
     /// The remembered addresses that may return to an owner: R28.7.
     pub(super) fn remembered_for(
         &self,
@@ -169,9 +175,11 @@ impl Model {
         let row = &self.pools[pool];
         let is_fresh = |address: &IpAddr| {
             open(address)
-                && !self.remembered.contains_key(address)
+                && !self.is_remembered_for_owner(*address)
                 && !self.cooling.contains_key(address)
         };
+        let is_unused =
+            |address: &IpAddr| is_fresh(address) && !self.remembered.contains_key(address);
         let subnet = row
             .wanted
             .subnet
@@ -205,7 +213,7 @@ impl Model {
         };
 
         let roomy = wanted.count + if pass == 1 { wanted.headroom } else { 0 };
-        for admits in [&is_fresh, open] {
+        for admits in [&is_unused as &dyn Fn(&IpAddr) -> bool, &is_fresh, open] {
             for length in [roomy, wanted.count] {
                 if let Some(block) = list_blocks(length, admits).into_iter().next() {
                     return Some(block);
@@ -214,7 +222,7 @@ impl Model {
         }
 
         let mut single = list_blocks(1, open).concat();
-        single.sort_by_key(|address| !is_fresh(address));
+        single.sort_by_key(|address| (!is_fresh(address), !is_unused(address)));
         let picked = single
             .get(..wanted.count)
             .filter(|_| !wanted.block_required)?;
@@ -238,7 +246,7 @@ impl Model {
         let remembered = self
             .remembered
             .get(&address)
-            .filter(|_| self.reuses_last(&item.pool))
+            .filter(|row| row.has_owner() && self.reuses_last(&item.pool))
             .map(|row| &row.owner);
         let identity = self.identities.get(&address).map(|row| &row.identity.name);
         let is_others = match holder.or(former).or(remembered) {
@@ -316,8 +324,9 @@ impl Model {
         let previous = ordinal
             .checked_sub(1)
             .and_then(|ordinal| self.current(id, ordinal, Family::of(*first)));
-        let is_fresh =
-            |address| !self.cooling.contains_key(address) && !self.remembered.contains_key(address);
+        let is_fresh = |address| {
+            !self.cooling.contains_key(address) && !self.is_remembered_for_owner(*address)
+        };
         block.len() == needs.len()
             && previous.is_none_or(|previous| offset(previous, 1) == Some(*first))
             && found[..back.len()].iter().all(Option::is_some)

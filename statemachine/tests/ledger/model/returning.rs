@@ -340,6 +340,39 @@ impl Model {
         self.emit(Event::Cooled { address });
     }
 
+    /// A cool-down's deadline has come, and another may follow it: R29.24.
+    pub(super) fn expire_cooling(&mut self, address: IpAddr) {
+        let row = self.cooling[&address].clone();
+        let was_quarantine = self.reasons.get(&address) == Some(&SetAsideReason::Quarantine);
+        self.end_cooling(address);
+
+        let (duration, reason) = if was_quarantine {
+            let pool = self.pools.get(&row.pool);
+            (
+                pool.map_or(0, |pool| pool.wanted.cool_down),
+                SetAsideReason::CoolDown,
+            )
+        } else {
+            (120_000, SetAsideReason::Quarantine)
+        };
+        let until = row.since.saturating_add(duration);
+        let applies = self.clock.rules >= 7 && row.former.is_floating() && row.strict;
+        if applies && until > self.time() && !self.cooling.contains_key(&address) {
+            let next = CoolingRow {
+                until: Some(until),
+                strict: !was_quarantine,
+                ..row
+            };
+            self.cool(address, next, reason);
+        }
+    }
+
+    /// Whether an address is in quarantine for an owner's Namespace: R29.23.
+    pub(super) fn is_quarantined_for(&self, address: IpAddr, owner: &Holder) -> bool {
+        self.reasons.get(&address) == Some(&SetAsideReason::Quarantine)
+            && self.cooling[&address].former.namespace() == owner.namespace()
+    }
+
     /// Ends the cool-downs of these addresses, except kept ones: R27.9.
     pub(super) fn release_set_aside(&mut self, addresses: &[IpAddr]) -> Verdict {
         if addresses.len() > 256 {

@@ -6,7 +6,9 @@ use std::net::IpAddr;
 use holdfast_statemachine::address::offset;
 use holdfast_statemachine::command::{Contiguity, StatefulSetId};
 use holdfast_statemachine::outcome::{Note, PoolRoom};
-use holdfast_statemachine::row::{CoolingRow, GrantRow, Holder, SetAsideReason, Stamp};
+use holdfast_statemachine::row::{
+    CoolingRow, GrantRow, Holder, RememberedRow, SetAsideReason, Stamp,
+};
 use holdfast_statemachine::{Event, Family, Name, PoolId, PoolKind, Range};
 
 use super::Model;
@@ -120,6 +122,13 @@ impl Model {
         let was_confirmed = self.confirmed.remove(&address);
         if let Some(owner) = self.static_owner(address) {
             self.remember(address, owner, was_confirmed);
+        } else if self.clock.rules >= 7
+            && self.reuses_last(&self.grants[&address].pool)
+            && !self.is_remembered_for_owner(address)
+        {
+            // R28.11.
+            self.remembered
+                .insert(address, RememberedRow::without_owner(self.time()));
         }
         self.identities.remove(&address);
 
@@ -141,11 +150,19 @@ impl Model {
         } else {
             cool_down
         };
+        let is_strict = !retired && self.pools[&pool].wanted.strict && cool_down > Some(0);
+        // R29.22.
+        let is_quarantined = self.clock.rules >= 7 && holder.is_floating() && !is_strict;
+        let cool_down = if is_quarantined {
+            Some(120_000)
+        } else {
+            cool_down
+        };
         let cooling_until = cool_down
             .filter(|d| !is_kept && *d > 0 && !matches!(holder, Holder::Observed { .. }))
             .map(|d| self.time().saturating_add(d));
         if is_kept || cooling_until.is_some() {
-            let strict = !is_kept && !retired && self.pools[&pool].wanted.strict;
+            let strict = !is_kept && (is_strict || is_quarantined);
             let since = self.time();
             let former = holder.clone();
             let pool = pool.clone();
@@ -160,6 +177,8 @@ impl Model {
                 },
                 if is_egress_outside {
                     SetAsideReason::PoolChange
+                } else if is_quarantined {
+                    SetAsideReason::Quarantine
                 } else {
                     SetAsideReason::CoolDown
                 },
@@ -225,7 +244,10 @@ impl Model {
             .get(&address)
             .filter(|row| row.is_closed())
             .map(|row| row.former.clone())?;
-        let is_own = !matches!(owner, Holder::Ordinal { .. }) && same_owner(&former, owner);
+        let is_own = match owner {
+            Holder::Ordinal { .. } => self.is_quarantined_for(address, owner),
+            _ => same_owner(&former, owner),
+        };
         (!is_own).then_some(former)
     }
 

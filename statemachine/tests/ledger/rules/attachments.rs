@@ -21,6 +21,7 @@ on_both!(
     a_new_agent_takes_over_what_has_not_ended,
     the_agent_of_a_deleted_node_stays_until_it_is_deleted,
     only_its_own_attachment_keeps_a_pod_from_being_lost,
+    the_next_pod_waits_for_a_lost_one,
     malformed_commands_of_agents,
     adoption_and_mode_antrea_refuse_attach,
     an_attach_again_changes_nothing,
@@ -262,6 +263,26 @@ fn only_its_own_attachment_keeps_a_pod_from_being_lost<M: Machine>() {
             "{version}, {attached:?}, {node:?}"
         );
     }
+}
+
+/// R19.4
+fn the_next_pod_waits_for_a_lost_one<M: Machine>() {
+    let next = || Action::Attach(attach("b", "c2", "s-0", "u2"));
+    let lose_first = |version| {
+        let mut fixture = fixture::<M>();
+        fixture.act(raise_rules(version));
+        fixture.lose("s", 0, "u1", Some("a"));
+        fixture.unbind("s", 0, "u1");
+        fixture.bind("s", 0, "u2", &["p"]);
+        fixture
+    };
+    assert!(lose_first(6).attempt(next()).is_ok());
+
+    let mut fixture = lose_first(7);
+    assert_eq!(fixture.attempt(next()).unwrap_err().code(), "MayBeInUse");
+    fixture.act(fence());
+    fixture.after(0);
+    fixture.act(next());
 }
 
 /// R21.5, R21.18

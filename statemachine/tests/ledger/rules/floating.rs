@@ -1,9 +1,9 @@
 //! Floating IPs.
 
-use holdfast_statemachine::command::{DeletePool, Drain, Labels, ReserveSpec};
+use holdfast_statemachine::command::{DeletePool, Drain, Labels, PutPool, ReserveSpec};
 use holdfast_statemachine::floating::{Float, Obstacle};
 use holdfast_statemachine::row::PoolOptions;
-use holdfast_statemachine::set_aside::PodIdentity;
+use holdfast_statemachine::set_aside::{PodIdentity, QUARANTINE_PERIOD};
 use holdfast_statemachine::{Action, Adopt, Key, Ledger, Mode, Row};
 
 use super::returning::delete_pod;
@@ -22,7 +22,9 @@ on_both!(
     a_template_takes_over_what_its_pod_asked_for_first,
     a_direct_grant_skips_the_pools_of_other_nodes,
     a_renamed_pool_inherits_once_it_admits_the_namespace,
-    the_older_pod_of_an_identity_keeps_its_floating_ip
+    the_older_pod_of_an_identity_keeps_its_floating_ip,
+    a_freed_floating_ip_stays_in_its_namespace,
+    a_quarantine_and_a_cool_down_follow_each_other
 );
 
 pub const SET: &str = "s@floating_ip";
@@ -328,4 +330,74 @@ fn a_renamed_pool_inherits_once_it_admits_the_namespace<M: Machine>() {
     admitted.namespace_labels = team("db");
     fixture.reserve(SET, admitted);
     assert_eq!(fixture.addresses(SET), ["0 1.1.1.2"]);
+}
+
+/// A Pod without an identity.
+fn single(namespace: &str, name: &str) -> Float {
+    let mut request = float(name, name, "a");
+    request.pod.namespace = namespace.into();
+    request.identity = None;
+    request
+}
+
+/// The Pod `default/first` has just freed the pool's only IP.
+fn freed<M: Machine>(version: u32, cool_down: u64, strict: bool) -> Fixture<M> {
+    let mut fixture = fixture::<M>(true);
+    fixture.act(raise_rules(version));
+    let options = PoolOptions {
+        is_floating: true,
+        ..PoolOptions::default()
+    };
+    let put = PutPool {
+        uid: "u1".into(),
+        cool_down,
+        strict,
+        ..pool(external("x"), "", &["1.1.1.1-1.1.1.1"])
+    };
+    fixture.act(Action::pool_with_options(put, Vec::new(), options));
+
+    fixture.act(Action::Float(single(&set(SET).namespace, "first")));
+    fixture.act(delete_pod(&attach("a", "c", "first", "first")));
+    assert!(list_ips(&fixture).is_empty());
+    fixture
+}
+
+/// R29.22, R29.23
+fn a_freed_floating_ip_stays_in_its_namespace<M: Machine>() {
+    let stranger = || Action::Float(single("other", "stranger"));
+    assert!(freed::<M>(6, 0, false).attempt(stranger()).is_ok());
+
+    let mut fixture = freed::<M>(7, 0, false);
+    fixture.after(QUARANTINE_PERIOD - 1);
+    assert_eq!(
+        fixture.attempt(stranger()).unwrap_err().code(),
+        "PoolExhausted"
+    );
+    fixture.after(1);
+    fixture.act(stranger());
+    assert_eq!(list_ips(&fixture), ["stranger 1.1.1.1 x"]);
+
+    let mut fixture = freed::<M>(7, 0, false);
+    fixture.act(Action::Float(single(&set(SET).namespace, "second")));
+    assert_eq!(list_ips(&fixture), ["second 1.1.1.1 x"]);
+}
+
+/// R29.24
+fn a_quarantine_and_a_cool_down_follow_each_other<M: Machine>() {
+    let describe = |fixture: &Fixture<M>| match fixture.row(&Key::Cooling(ip("1.1.1.1")))? {
+        Row::Cooling(row) => Some((row.until? - row.since, row.strict)),
+        _ => None,
+    };
+
+    let mut fixture = freed::<M>(7, 1_000, true);
+    assert_eq!(describe(&fixture), Some((1_000, true)));
+    fixture.after(1_000);
+    assert_eq!(describe(&fixture), Some((QUARANTINE_PERIOD, true)));
+    fixture.after(QUARANTINE_PERIOD - 1_000);
+    assert_eq!(describe(&fixture), None);
+
+    let mut fixture = freed::<M>(7, 600_000, false);
+    assert_eq!(describe(&fixture), Some((QUARANTINE_PERIOD, true)));
+    fixture.after(QUARANTINE_PERIOD);
+    assert_eq!(describe(&fixture), Some((600_000, false)));
 }

@@ -19,6 +19,7 @@ use crate::machine::Machine;
 on_both!(
     a_freed_address_is_the_last_to_be_given_away,
     the_memory_ends_after_seven_days,
+    any_owner_s_freed_address_comes_after_the_unused_ones,
     contiguity_and_headroom_go_before_the_memory,
     an_identity_and_an_egress_return,
     a_pool_overrides_the_order,
@@ -186,6 +187,20 @@ fn bystanders_and_displaced_owners_begin_at_the_top<M: Machine>() {
     fixture.reserve("rest", replicas(10));
     fixture.act(Action::Attach(attach("a", "c2", "late", "u2")));
     assert_eq!(holder_of(&fixture, "10.0.0.25"), "Pod n/late");
+}
+
+/// R28.11
+fn any_owner_s_freed_address_comes_after_the_unused_ones<M: Machine>() {
+    for (version, expected) in [(6, "10.0.0.23"), (7, "10.0.0.22")] {
+        let mut fixture = fixture::<M>(AllocationOrder::ReuseLast);
+        fixture.act(raise_rules(version));
+        let first = attach("a", "c1", "first", "u1");
+        fixture.act(Action::Attach(first.clone()));
+        fixture.entry(vec![detach(&first), delete_pod(&first)]);
+
+        fixture.act(Action::Attach(attach("a", "c2", "second", "u2")));
+        assert_eq!(holder_of(&fixture, expected), "Pod n/second");
+    }
 }
 
 /// R27.17, R27.18, R27.21

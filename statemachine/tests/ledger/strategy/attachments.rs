@@ -328,7 +328,7 @@ pub fn sandboxes(batch: usize) -> BoxedStrategy<Vec<Step>> {
         4 => vec(prop_oneof![of_agent(), put_pool(), grant_pod(), action()], 1..3),
     ];
     (
-        1..=3_u32,
+        prop_oneof![3 => 1..=3_u32, 1 => Just(7)],
         pools(),
         any::<bool>(),
         any::<bool>(),

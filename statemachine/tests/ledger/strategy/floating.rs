@@ -130,8 +130,13 @@ fn action() -> impl Strategy<Value = Action> {
 
 pub fn floating_lifecycle() -> BoxedStrategy<Vec<Step>> {
     let pools = ["x", "y", "six"].map(put_pool);
-    (pools, vec((after(), action()), 20..70), 0..20_usize)
-        .prop_map(|(pools, mut steps, raised_at)| {
+    (
+        pools,
+        vec((after(), action()), 20..70),
+        0..20_usize,
+        6..=7_u32,
+    )
+        .prop_map(|(pools, mut steps, raised_at, version)| {
             let nodes = ["a", "b"].map(|node| {
                 let mut put = put_node(node);
                 put.labels = label(node);
@@ -145,7 +150,7 @@ pub fn floating_lifecycle() -> BoxedStrategy<Vec<Step>> {
             ];
             let begin = begin.into_iter().chain(nodes).chain(pools);
 
-            steps.insert(raised_at, (0, raise_rules(6)));
+            steps.insert(raised_at, (0, raise_rules(version)));
             batched(1, begin.map(|action| (0, action)).chain(steps))
         })
         .boxed()

@@ -178,8 +178,9 @@ pub fn reuse_last(batch: usize) -> BoxedStrategy<Vec<Step>> {
         select(&["10.0.0.1/24", "10.0.0.1/27"][..]),
         select(&[0, 0, 0, 1_000][..]),
         vec((pause, episode), 6..24),
+        select(&[5, 7][..]),
     )
-        .prop_map(move |(subnet, cool_down, episodes)| {
+        .prop_map(move |(subnet, cool_down, episodes, version)| {
             let pools = [
                 pool(
                     ip_pool("a"),
@@ -196,7 +197,7 @@ pub fn reuse_last(batch: usize) -> BoxedStrategy<Vec<Step>> {
             });
             let nodes = ["node3", "node4"].into_iter().flat_map(node_with_agent);
             let begin = [
-                raise_rules(5),
+                raise_rules(version),
                 Action::PutAllocationOrder(AllocationOrder::ReuseLast),
             ]
             .into_iter()

@@ -104,7 +104,7 @@ variants!(REJECTIONS, Rejection: Rejection::Malformed { .. }, Rejection::Immutab
     Rejection::WouldUnplace { .. }, Rejection::NotYet { .. }, Rejection::NodeReady { .. },
     Rejection::Barred(..), Rejection::StillNeeded { .. }, Rejection::OutOfService { .. }, Rejection::OtherAgent { .. },
     Rejection::NoAgent { .. }, Rejection::Detached { .. }, Rejection::OtherPod { .. }, Rejection::Unreserved { .. },
-    Rejection::InUse { .. }, Rejection::AddressWithheld { .. });
+    Rejection::InUse { .. }, Rejection::AddressWithheld { .. }, Rejection::MayBeInUse { .. });
 variants!(NEEDS, Need: Need::Pod(..), Need::Wanted, Need::Undeclared);
 variants!(BARRED, Barred: Barred::NotForNamespace { .. }, Barred::OverQuota { .. }, Barred::NotFloating { .. });
 variants!(CONFLICTS, ConflictReason: ConflictReason::Held { .. }, ConflictReason::UnknownPool, ConflictReason::Outside,
@@ -1431,6 +1431,11 @@ pub fn rejections() -> Vec<Rejection> {
         Rejection::AddressWithheld {
             address: v4(),
             why: Withheld::Network,
+        },
+        Rejection::MayBeInUse {
+            address: v4(),
+            pod: pod(),
+            node: Some(n("node-1")),
         },
     ]);
     rejections

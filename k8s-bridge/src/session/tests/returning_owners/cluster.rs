@@ -183,6 +183,10 @@ impl Cluster {
             .await;
         }
 
+        // Otherwise the Pod would count as lost, and its successor would wait for it.
+        if object["kind"] == "Pod" {
+            self.edit(object, |pod| pod["status"]["phase"] = "Succeeded".into());
+        }
         self.paths.remove(&path(object));
         self.api.delete(&path(object));
     }
