@@ -262,8 +262,10 @@ impl World {
     /// Returns how many routes a Node got that it had already.
     fn deliver(&mut self, routes: &mut Routes) -> usize {
         let mut repeated = 0;
-        for node in NODES {
+        // An acknowledgement may open the way for another Node's Pod.
+        for node in [NODES, NODES].concat() {
             let order = order(routes, node);
+            routes.mark_applied(&node.into(), order.number);
             let has = self.agents.entry(node).or_default();
             has.retain(|address, _| !order.all_routes && !order.ended_routes.contains(address));
             for route in order.routes {
@@ -434,6 +436,40 @@ fn after_any_changes_and_elections_each_pod_has_a_source_that_its_balance_allows
             world.check(&before);
         }
     }
+}
+
+#[test]
+fn a_pod_waits_until_its_egress_node_has_replaced_the_route_of_its_predecessor() {
+    let deliver = |routes: &mut Routes, node: &str| {
+        let order = order(routes, node);
+        routes.mark_applied(&node.into(), order.number);
+        order
+            .routes
+            .into_iter()
+            .map(|route| route.source)
+            .collect::<Vec<_>>()
+    };
+    let mut routes = Routes::default();
+    routes.set_sources(
+        [
+            ("old".into(), vec![exit(1, "b")]),
+            ("new".into(), vec![exit(2, "b")]),
+        ]
+        .into(),
+    );
+    routes.set_all_pods([(pod_ip(1), pod("a", Some("old"), None))]);
+    for node in ["a", "b", "a", "b"] {
+        deliver(&mut routes, node);
+    }
+
+    let successor = PodAddress {
+        uid: "next".into(),
+        ..pod("a", Some("new"), None)
+    };
+    routes.set_pod(pod_ip(1), Some(successor));
+    assert_eq!(deliver(&mut routes, "a"), [""]);
+    assert_eq!(deliver(&mut routes, "b"), ["192.0.2.2"]);
+    assert_eq!(deliver(&mut routes, "a"), ["192.0.2.2"]);
 }
 
 #[test]

@@ -313,8 +313,8 @@ async fn a_node_awaits_a_selected_pod_whose_sandbox_has_died() {
     assert_eq!(fixture.pod_updates().await, "whole");
     for (status, expected) in [
         ("True", "10.0.0.2 a out"),
-        ("False", "n awaits true"),
-        ("True", "n awaits false"),
+        ("False", "10.0.0.2 a out, n awaits true"),
+        ("True", "10.0.0.2 a out, n awaits false"),
     ] {
         let mut pod = pod("a", &["10.0.0.2"]);
         pod["status"]["conditions"] = json!([{"type": "Ready", "status": "False"}, {"type": "PodReadyToStartContainers", "status": status}]);

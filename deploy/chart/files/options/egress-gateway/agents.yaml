@@ -1,3 +1,4 @@
+# `cargo xtask generate` copies this from deploy/options/egress-gateway/agents.yaml.
 - op: add
   path: /spec/template/spec/containers/0/env/-
   value:
