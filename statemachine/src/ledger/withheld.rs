@@ -146,7 +146,7 @@ impl Ledger {
     }
 
     /// The precondition of a request for an address. `None` if the owner can have it although it is
-    /// withheld.
+    /// withheld or in quarantine.
     pub(super) fn requested_address_condition(
         &self,
         owner: &OwnerKey,
@@ -160,7 +160,9 @@ impl Ledger {
             && space.is_some_and(|space| !space.is_held(address))
             && self.find_withheld_from(address, owner).is_none();
 
-        (!is_admitted).then(|| Condition::Address {
+        let is_in_own_quarantine = matches!(owner, OwnerKey::Reservation(id) if self.is_quarantined_for(address, &id.namespace));
+
+        (!is_admitted && !is_in_own_quarantine).then(|| Condition::Address {
             pools: pools.to_vec(),
             address,
         })

@@ -333,6 +333,11 @@ impl Derive for CoolingRow {
 
         let closed = [old, new].map(|row| row.filter(|row| row.is_closed()));
         for row in closed.iter().flatten() {
+            // Any reservation of its Namespace may name an address in quarantine: R29.23.
+            if row.former.is_floating() {
+                derived.waiters.requeue_all();
+            }
+
             // Others may get a reopened address, and the previous holder may get a closed one.
             match &row.former {
                 Holder::Ordinal { id, .. } => derived.requeue_reservation(tables, id),

@@ -561,6 +561,7 @@ impl Model {
             Action::ReleaseSetAside(_) => ("ReleaseSetAside", 4),
             Action::AttachRetained(_) => ("AttachRetained", 4),
             Action::RetainPod(_) => ("RetainPod", 4),
+            Action::SetAsideFor(SetAsideReason::Quarantine, _) => ("SetAside", 7),
             Action::SetAsideFor(..) => ("SetAside", 5),
             Action::Float(_) => ("Float", 5),
             Action::Reserve(it) if it.id.is_floating() => ("a floating reservation", 5),
