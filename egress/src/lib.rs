@@ -21,6 +21,7 @@
 //! | `skew` | agents that are too old for this leader |
 //! | `health`, `damping`, `failed_ips`, `exclusions` | Node faults that agents report, and the resulting pool exclusions |
 //! | `readiness` | the proof that a floating IP works, on which its Pod's readiness gate opens |
+//! | `sandboxes` | the Pods that each agent has found on its Node, and those that wait there |
 //! | `topology` | topology distribution to Nodes |
 //! | `ports`, `balancer` | the source ports and the egress IP of each Pod |
 //! | `routed_pod`, `routes` | the route of each Pod, and its distribution to Nodes |

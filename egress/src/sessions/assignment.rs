@@ -83,12 +83,12 @@ fn check_floating_host<'a>(
         }
         Some(agent) if agent.long_lease.holds(ANY_IP) => {
             let why = "no agent is connected there since the restore, so the Node may host it \
-                       under a long lease, or else the Pod's outbound traffic may leak";
+                       under a long lease";
             Err(AddressState::Waiting(node.clone(), why.to_owned()))
         }
         _ => {
-            let why = "no agent is connected there: if the Node is up, the Pod's outbound traffic \
-                       may leak with the Node's IP";
+            let why = "no agent is connected there: if the Node is up, a new Pod's outbound traffic \
+                       may leak once the Node has had no agent for five minutes";
             Err(AddressState::Waiting(node.clone(), why.to_owned()))
         }
     }

@@ -11,7 +11,8 @@
 //! - reconciliation: `work` applies what `plan` and `retention` decide, `waiting` retries pending
 //!   requests, and `inheritance` passes a deleted pool's addresses to its successor;
 //! - allocation: `tenants` filters the pools, `returning` and `search` find addresses, `holding`
-//!   allocates and releases them, and `remembered` knows whose they were;
+//!   allocates and releases them, `remembered` knows whose they were, and `quarantine` keeps a
+//!   floating IP in its Namespace;
 //! - time: `time_in_doubt` postpones the periods that began while the time lagged;
 //! - rows: `state` writes them, updates the `derived` indexes, and can roll both back;
 //! - queries: `preview`, `views`, `blocks`, `identities`, `check`.

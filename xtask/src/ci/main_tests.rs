@@ -40,6 +40,8 @@ pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
             "cilium::a_policy_names_only",
             "fencing::faults_never_give_a_routed_address",
             "floating::a_partition_and_a_forced_deletion",
+            "identity::only_the_connections",
+            "identity::without_a_controller",
             "operation::an_upgrade_moves_nothing",
             "paths::no_frame_leaves_without_a_lease",
             "ports::no_pod_receives_the_traffic_of_another",
@@ -58,6 +60,7 @@ pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
         &[
             "cni::kills_at_random_points",
             "cni::the_attachments_of_a_deleted_node",
+            "identity::random_outages",
             "pods::a_vm_keeps_its_ip",
             "pods::after_a_deletion_by_force",
             "pods::each_ordinal_has_its_address",

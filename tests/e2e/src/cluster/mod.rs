@@ -3,5 +3,6 @@
 pub mod nodes;
 pub mod replicas;
 pub mod runtime;
+pub mod talkers;
 pub mod traffic;
 pub mod workloads;

@@ -135,6 +135,11 @@ impl Cluster {
     pub fn with_ordinary_nodes(mut self) -> Cluster {
         std::fs::write(self.directory.join("ordinary"), "").expect("writes");
         self.start_nodes();
+        self.await_schedulable();
+        self
+    }
+
+    fn await_schedulable(&self) {
         self.kube("wait --for=condition=Ready --timeout=120s nodes --all");
         // The taint of a Node that is not ready is removed a moment later.
         while self
@@ -143,14 +148,27 @@ impl Cluster {
         {
             std::thread::sleep(std::time::Duration::from_millis(200));
         }
-        self
     }
 
     /// Starts ordinary dual-stack Nodes that run a script of `tests/e2e/cluster/cni`. They are not
     /// Ready before that CNI is.
     #[must_use]
     pub fn with_real_cni(mut self, name: &str) -> Cluster {
-        for (file, text) in [("ordinary", ""), ("real-cni", name)] {
+        self.start_routed_nodes("real-cni", name);
+        self
+    }
+
+    /// Starts ordinary dual-stack Nodes with the network of `tests/e2e/cluster/small-range`.
+    #[must_use]
+    pub fn with_small_range(mut self) -> Cluster {
+        self.start_routed_nodes("small-range", "");
+        self.await_schedulable();
+        self
+    }
+
+    /// `boot` reads the file `network`.
+    fn start_routed_nodes(&mut self, network: &str, text: &str) {
+        for (file, text) in [("ordinary", ""), (network, text)] {
             std::fs::write(self.directory.join(file), text).expect("writes");
         }
 
@@ -167,7 +185,6 @@ impl Cluster {
         self.apply(&nodes);
 
         self.start_nodes();
-        self
     }
 
     /// The Nodes that have power.
@@ -179,7 +196,7 @@ impl Cluster {
 
     /// Packs the image of every sandbox, for the Nodes that start later.
     pub fn add_pause_image(&self) {
-        self.image(
+        self.add_image(
             "localhost/pause:1",
             "pause.tar",
             "/bin/sleep",
@@ -190,8 +207,8 @@ impl Cluster {
     fn start_nodes(&mut self) {
         self.add_pause_image();
         // The manual's example runs `sleep` of this image.
-        self.image("busybox:1.37", "busybox.tar", "/bin/sleep", &[]);
-        self.image("localhost/bash:1", "bash.tar", "/bin/bash", &[]);
+        self.add_image("busybox:1.37", "busybox.tar", "/bin/sleep", &[]);
+        self.add_image("localhost/bash:1", "bash.tar", "/bin/bash", &[]);
         std::fs::copy(
             built("holdfast.tar"),
             self.directory.join("images/holdfast.tar"),
@@ -375,7 +392,8 @@ impl Cluster {
             .env("KUBECONFIG", kubeconfig_of(&self.directory, "admin")))
     }
 
-    fn image(&self, name: &str, file: &str, program: &str, args: &[&str]) {
+    /// Packs an image with one program, for the Nodes that start later.
+    pub fn add_image(&self, name: &str, file: &str, program: &str, args: &[&str]) {
         let images = self.directory.join("images");
         std::fs::create_dir_all(&images).expect("a directory for images");
         let mut image = Command::new(Path::new(SCRIPTS).join("image"));

@@ -72,6 +72,7 @@ pub struct Lab {
     undo: Vec<(Host, String)>,
     pub control_plane: ControlPlane,
     is_api_server_stopped: bool,
+    sandbox_reports: u32,
     _runtime: Runtime,
 }
 
@@ -126,6 +127,7 @@ impl Fixture for Lab {
             undo: Vec::new(),
             control_plane,
             is_api_server_stopped: false,
+            sandbox_reports: 0,
             _runtime: runtime,
         }
     }
@@ -251,9 +253,29 @@ impl Lab {
         }
     }
 
+    /// Ends a Node's boot. Its Pods keep their links, which stand for those of their next sandboxes.
+    pub fn power_off(&mut self, node: u8) {
+        self.agent(node).power_off();
+        self.report_new_sandboxes(node);
+    }
+
+    /// Does what a kubelet does after it has replaced the sandboxes of all its Pods.
+    pub fn report_new_sandboxes(&mut self, node: u8) {
+        // Kubernetes keeps whole seconds, and two reports must differ.
+        self.sandbox_reports += 1;
+        let condition = json!({
+            "type": "PodReadyToStartContainers",
+            "status": "True",
+            "lastTransitionTime": format!("{}-01-01T00:00:00Z", 2030 + self.sandbox_reports),
+        });
+
+        let patch = json!({"status": {"conditions": [condition]}});
+        self.objects.patch_pods_on(node, &patch);
+    }
+
     /// Starts a Node's agent in a new boot.
     pub fn reboot(&mut self, node: u8) {
-        self.agent(node).power_off();
+        self.power_off(node);
         self.revive();
     }
 

@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use kube::api::{DeleteParams, ListParams};
+use kube::ResourceExt;
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
@@ -256,6 +257,28 @@ impl Objects {
             "kubelet",
             &status,
         ));
+    }
+
+    /// Applies a strategic merge patch to the status of each Pod of a Node.
+    pub fn patch_pods_on(&self, node: u8, patch: &Value) {
+        let pods = self.api.of(Kind::Pod, "default");
+        let on_node = ListParams::default().fields(&format!("spec.nodeName={}", Host::Node(node)));
+
+        self.runtime.block_on(async {
+            for pod in pods
+                .list(&on_node)
+                .await
+                .expect("the API server lists them")
+            {
+                pods.patch_status(
+                    &pod.name_any(),
+                    &PatchParams::default(),
+                    &Patch::Strategic(patch),
+                )
+                .await
+                .expect("the API server takes it");
+            }
+        });
     }
 
     /// Sets the label by which Egresses select a Pod.

@@ -28,7 +28,7 @@ fn fail_over_to(lab: &mut Lab, next: u8) {
 
     let cut = Cut::off_the_lan(HOST);
     lab.replicas.kill(lab.replicas.group.leader());
-    lab.agent(HOST).power_off();
+    lab.power_off(HOST);
     lab.expect_takeover(HOST);
     cut.mend();
 }

@@ -223,7 +223,7 @@ impl Run<'_> {
 
                 // The switch's port stays up, as a VM's does.
                 self.stop_flows(host);
-                self.lab.agent(host).power_off();
+                self.lab.power_off(host);
                 expect_move(self.lab);
             }
             Fault::Partition => {

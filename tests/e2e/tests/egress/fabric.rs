@@ -154,7 +154,7 @@ pub fn replies_that_reach_a_booting_node_take_no_port_from_their_pod(lab: &mut L
     let sources = read_sources();
 
     // The router still sends to node2, whose CNI has turned conntrack on.
-    lab.agent(2).power_off();
+    lab.power_off(2);
     for ([_, server], source) in flows.iter().zip(sources) {
         server.send_to(b"x", source).expect("sends");
     }

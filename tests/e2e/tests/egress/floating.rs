@@ -404,15 +404,7 @@ pub fn it_opens_no_port_of_a_node_nor_of_the_next_pod(lab: &mut Lab) {
 
     // The kubelet says that the interface is that of the same Pod's next sandbox.
     lab.start_api_server();
-    let sandbox = json!({
-        "type": "PodReadyToStartContainers",
-        "status": "True",
-        "lastTransitionTime": "2030-01-01T00:00:00Z",
-    });
-    let patch = json!({"status": {"conditions": [sandbox]}}).to_string();
-    lab.control_plane
-        .kubectl(&["patch", "pod", "db-0", "--subresource=status", "-p", &patch])
-        .expect(0);
+    lab.report_new_sandboxes(2);
     expect_working(lab, home);
 }
 

@@ -249,7 +249,7 @@ pub fn keep_carries_it_through_the_loss_of_the_quorum_and_the_witnesses(lab: &mu
         lab.replicas.kill(replica);
     }
     for node in [1, 3, 4] {
-        lab.agent(node).power_off();
+        lab.power_off(node);
     }
     lab.observer.watch_for(LONG_LEASE + 2 * LEASE);
 
@@ -269,7 +269,7 @@ pub fn by_default_it_stops_with_the_quorum_and_the_witnesses(lab: &mut Lab) {
         lab.replicas.kill(replica);
     }
     for node in [1, 3, 4] {
-        lab.agent(node).power_off();
+        lab.power_off(node);
     }
 
     lab.observer.watch_for(3 * LEASE);
@@ -302,7 +302,7 @@ pub fn a_reboot_ends_the_restart_lease_and_a_wiped_run_directory_does_not(lab: &
     expect_inbound(Outside, home, Outside.addresses());
 
     assert_ne!(lab.agent(2).remove_boot_id(), boot);
-    lab.agent(2).power_off();
+    lab.power_off(2);
     let began = Instant::now();
     lab.revive();
     expect_working(lab, home);
@@ -315,7 +315,7 @@ pub fn the_first_node_to_return_from_a_power_cut_waits_for_no_other(lab: &mut La
     let home = start_pod(lab, 2);
     (0..3).for_each(|replica| lab.replicas.kill(replica));
     for node in NODES {
-        lab.agent(node).power_off();
+        lab.power_off(node);
     }
 
     lab.agent(2).heal();

@@ -24,6 +24,7 @@ mod floating_peers;
 mod gate;
 mod health;
 mod hosts;
+mod identity;
 mod idle;
 mod leases;
 mod links;
@@ -69,12 +70,11 @@ const TRAFFIC: &[Case<Lab>] = &[
     case!(selection::the_next_pod_with_an_address_inherits_nothing),
     case!(selection::the_older_of_two_egresses_wins),
     case!(selection::nothing_leaves_while_an_egress_is_unplaced),
-    case!(selection::an_unknown_pod_passes_or_is_held),
+    case!(selection::a_pod_without_an_object_is_dropped_on_request),
     case!(steering::each_destination_has_the_egress_with_the_longest_prefix),
     case!(steering::spread_pods_keep_their_address_until_it_is_lost),
     case!(steering::a_pod_uses_the_address_in_its_zone_while_there_is_one),
     case!(new_pods::no_short_job_has_a_wrong_source),
-    case!(new_pods::the_hold_of_an_unknown_source_lasts_while_the_agent_runs),
     case!(new_pods::no_waiting_request_hangs),
     case!(new_pods::a_change_of_selection_lets_connections_finish_or_resets_them),
     case!(addresses::a_pod_uses_the_first_placed_address_of_its_family),
@@ -240,6 +240,15 @@ const SCOPES: &[Case<Lab>] = &[
     case!(pod_ranges::the_first_pod_of_one_does_not_leave_with_its_nodes_ip),
 ];
 
+const IDENTITY: &[Case<Lab>] = &[
+    case!(identity::without_a_controller_each_sandbox_gets_only_its_own_pods_rights),
+    case!(identity::no_install_and_no_restart_interrupts_a_pod_that_nothing_selects),
+    case!(identity::a_flush_beside_a_running_agent_leaks_nothing),
+    case!(identity::a_flowtable_on_a_pods_link_is_reported),
+    case!(identity::a_node_without_an_agent_stops_translating_floating_ips),
+    case!(identity::only_the_connections_that_a_waiting_pod_opens_are_closed),
+];
+
 const STORED: &[Case<Lab>] = &[
     case!(stored::three_replicas_of_each_release_agree_and_answer_as_it_did),
     case!(stored::a_member_below_the_floor_stops_all_service_until_it_is_gone),
@@ -275,6 +284,7 @@ fn main() -> ExitCode {
         Suite::new("networks", NETWORKS),
         Suite::new("errors", SCOPES),
         Suite::new("releases", STORED),
+        Suite::new("links_of_pods", IDENTITY),
         // A fourth lab beside those would starve all of them on two cores.
         Suite::new("sites", SITES).alone(),
         Suite::new("one_to_one", FLOATING).alone(),

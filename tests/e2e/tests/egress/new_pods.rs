@@ -6,16 +6,13 @@ use std::time::{Duration, Instant};
 
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
-use holdfast_e2e::lab::host::Host::{Outside, Pod};
+use holdfast_e2e::lab::host::Host::{Node, Outside, Pod};
 use holdfast_e2e::lab::host::{MAIN, MANY, PARTNER, SECOND, SELECTED, V4, V6, of_many};
 use holdfast_e2e::lab::route::{Connection, Route, expect_sources, expect_usual_sources};
-use holdfast_e2e::lab::wait::until;
 
 const PODS: u32 = 100;
 /// What "at once" allows on a busy machine. A connection that hangs does so for minutes.
 const AT_ONCE: Duration = Duration::from_secs(3);
-/// How long a Node holds an unknown source back without an agent.
-const HOLD: Duration = Duration::from_secs(15);
 
 fn name(number: u32) -> String {
     format!("job-{number}")
@@ -37,84 +34,40 @@ fn select_jobs(lab: &Lab) {
     expect_sources(&[Pod(2, 'a')], MAIN);
 }
 
-/// Each connects before its address is in its status, as the container of a Job does.
+/// Each connects before its address is in its status, as the container of a Job does. The runtime
+/// keeps no records, and each has the IP of the one before.
 pub fn no_short_job_has_a_wrong_source(lab: &mut Lab) {
     select_jobs(lab);
-    let listener = Route::of_many(1, PARTNER[V4]).listen();
-    let numbers = (1..=PODS).collect::<Vec<_>>();
-    for (stranger, jobs) in (500..).zip(numbers.chunks(50)) {
-        for job in jobs {
-            lab.objects.schedule_pod(&name(*job), MANY);
-        }
-        // This stands for the time in which a kubelet makes a sandbox. Known Pods are not held
-        // back.
-        let scheduled = Instant::now();
-        to_outside(stranger).expect_dropped();
-        expect_usual_sources(&[MANY]);
+    let route = Route::to(MANY, Outside, PARTNER[V4]);
+    let listener = route.listen();
+    lab.objects.delete(Kind::Pod, &MANY.to_string());
+
+    for job in 1..=10 {
+        lab.objects.schedule_pod(&name(job), MANY);
+        // This stands for the time in which a kubelet makes a sandbox.
+        lab.agent(2).expect_renewals(1);
+        Node(2).shell("./replug-pod2b");
+        let mut client = route.dial(0).expect("a socket");
         expect_sources(&[Pod(2, 'a')], MAIN);
-        assert!(
-            scheduled.elapsed() < AT_ONCE,
-            "the hold was in place after {:?}",
-            scheduled.elapsed()
-        );
 
-        let dial = |job: &u32| Route::of_many(*job, PARTNER[V4]).dial(0).expect("a socket");
-        let clients: Vec<_> = jobs.iter().map(dial).collect();
-        for job in jobs {
-            lab.objects.report_addresses(&name(*job), &[of_many(*job)]);
-        }
-        for _ in jobs {
-            let (mut server, source) = listener.accept().expect("each Job connects");
-            assert_eq!(source.ip(), MAIN[V4]);
-            server.write_all(b"!").expect("it is open");
-        }
-        for mut client in clients {
-            client
-                .read_exact(&mut [0])
-                .expect("each Job gets its answer");
-        }
-        for job in jobs {
-            lab.objects.delete(Kind::Pod, &name(*job));
-        }
+        lab.objects.report_addresses(&name(job), &MANY.addresses());
+        let (mut server, source) = listener.accept().expect("each Job connects");
+        assert_eq!(source.ip(), MAIN[V4]);
+        server.write_all(b"!").expect("it is open");
+        client
+            .read_exact(&mut [0])
+            .expect("each Job gets its answer");
+        lab.objects.delete(Kind::Pod, &name(job));
     }
-    // Nothing is awaited any more, so the hold of another source ends before its time.
-    let began = Instant::now();
-    to_outside(600).expect_udp_source(MANY.usual_sources()[V4]);
-    assert!(
-        began.elapsed() < HOLD,
-        "the hold ended after {:?}",
-        began.elapsed()
-    );
+
+    // No selected Pod lacks an IP any more, so the next link is nobody's concern.
+    Node(2).shell("./replug-pod2b");
+    expect_usual_sources(&[MANY]);
 }
 
-/// The Pod never gets an address, and the agent is gone, so only the kernel can end the hold.
-pub fn the_hold_of_an_unknown_source_lasts_while_the_agent_runs(lab: &mut Lab) {
-    select_jobs(lab);
-    lab.objects.schedule_pod(&name(1), MANY);
-    // A source is held back only once, so no other case uses this one.
-    to_outside(700).expect_dropped();
-    let began = Instant::now();
-    while began.elapsed() < HOLD + Duration::from_secs(1) {
-        assert!(
-            to_outside(700).udp(1).is_err(),
-            "the hold ended after {:?}",
-            began.elapsed()
-        );
-    }
-    let held = Instant::now();
-    lab.agent(2).kill();
-    to_outside(700).expect_udp_source(MANY.usual_sources()[V4]);
-    assert!(
-        held.elapsed() < HOLD + AT_ONCE,
-        "the source was held for {:?}",
-        held.elapsed()
-    );
-}
-
-/// The kubelet has outrun the watch, so each request has left with the Node's source.
+/// The Pods share an open link, so each request has left with the Node's source.
 pub fn no_waiting_request_hangs(lab: &mut Lab) {
     select_jobs(lab);
-    let unknown = lab.agent(2).count("egress_unknown_pod_packets", "");
     let waiting: Vec<Connection> = (1..=PODS)
         .map(|job| to_outside(job).connect_from(0))
         .collect();
@@ -122,10 +75,6 @@ pub fn no_waiting_request_hangs(lab: &mut Lab) {
         assert_eq!(connection.source, MANY.usual_sources()[V4]);
         connection.upload(1);
     }
-    let counted = || lab.agent(2).count("egress_unknown_pod_packets", "") - unknown;
-    until("the packets of unknown Pods are counted", counted, |it| {
-        *it >= u64::from(PODS)
-    });
     for job in 1..=PODS {
         lab.objects.create_pod(&name(job), MANY, &[of_many(job)]);
     }

@@ -97,27 +97,19 @@ pub fn a_flow_follows_its_server_into_the_cluster_and_out_of_it(lab: &mut Lab) {
 pub fn the_first_pod_of_one_does_not_leave_with_its_nodes_ip(lab: &mut Lab) {
     const HOME: Host = Pod(2, 'b');
     let own = ip("10.250.0.7");
-    lab.change(
-        HOME,
-        "ip address add 10.250.0.7/32 dev eth0",
-        "ip address delete 10.250.0.7/32 dev eth0",
-    );
-    lab.change(
-        Node(2),
-        "ip route add 10.250.0.7 dev pod2b",
-        "ip route delete 10.250.0.7",
-    );
     create_pools(lab, &[("new", "10.250.0.0/16", false)]);
     lab.objects.create_egress("main", &["first"], MAIN);
     expect_in_set(2, "pod-ranges4", "10.250.0.7");
 
+    lab.objects.delete(Kind::Pod, &HOME.to_string());
     lab.objects.schedule_pod("first", HOME);
-    let script = "nft list chain inet holdfast unknown-source";
-    until(
-        "unknown sources are held",
-        || Node(2).shell(script),
-        |rules| rules.contains("on-hold"),
+    lab.agent(2).expect_renewals(2);
+    lab.change(
+        Node(2),
+        "./replug-pod2b; ip route add 10.250.0.7 dev pod2b",
+        "./replug-pod2b",
     );
+    HOME.shell("ip address add 10.250.0.7/32 dev eth0");
     let route = Route {
         binds: own,
         ..Route::to(HOME, Outside, PARTNER[V4])

@@ -1,11 +1,8 @@
 //! Which Pods an Egress selects.
 
-use std::time::{Duration, SystemTime};
-
 use holdfast_e2e::harness::{Kind, now};
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::flows::Flows;
-use holdfast_e2e::lab::frame::Content;
 use holdfast_e2e::lab::host::Host::{self, Outside, Pod};
 use holdfast_e2e::lab::host::{Dual, MAIN, OTHERS, SECOND, SELECTED, V4, V6, ip};
 use holdfast_e2e::lab::objects::{POOLS, condition, denies};
@@ -124,20 +121,15 @@ pub fn nothing_leaves_while_an_egress_is_unplaced(lab: &mut Lab) {
     new.expect_answers();
 }
 
-pub fn an_unknown_pod_passes_or_is_held(lab: &mut Lab) {
+pub fn a_pod_without_an_object_is_dropped_on_request(lab: &mut Lab) {
     lab.main_egress_on(2);
     for node in [1, 3] {
         let pod = Pod(node, 'a');
+        // Its link keeps its verdict for as long as it exists, so the Node must reboot.
         lab.objects.delete(Kind::Pod, &pod.to_string());
-        expect_usual_sources(&[pod]);
-        println!(
-            "{pod} had its egress IP {:.0?} after the request that created it",
-            window(lab, pod)
-        );
-
+        lab.power_off(node);
         lab.agent(node).start(&["--unknown-pods=drop"], &[]);
         lab.agent(node).expect_ready();
-        lab.objects.delete(Kind::Pod, &pod.to_string());
         for (family, service) in [(V4, "10.96.0.11"), (V6, "fd96::11")] {
             Route::new(pod, Outside, family).expect_dropped();
             // A bridged Pod sends this to its Node, which would masquerade it.
@@ -161,23 +153,4 @@ pub fn an_unknown_pod_passes_or_is_held(lab: &mut Lab) {
             .create_pod(&pod.to_string(), pod, &pod.addresses());
         flows.expect_answers();
     }
-}
-
-/// Creates a Pod that sends already, and measures how long its packets leave under another source.
-fn window(lab: &Lab, pod: Host) -> Duration {
-    let _flows = Flows::start(&[Route::new(pod, Outside, V4)], Duration::from_millis(1));
-    let began = SystemTime::now();
-    lab.objects
-        .create_pod(&pod.to_string(), pod, &pod.addresses());
-    expect_sources(&[pod], MAIN);
-    let first = lab
-        .observer
-        .since(began)
-        .into_iter()
-        .find(|it| it.content == Content::Udp);
-    first
-        .expect("the observer has seen it")
-        .at
-        .duration_since(began)
-        .unwrap_or_default()
 }

@@ -5,6 +5,7 @@
 mod cni;
 mod deployment;
 mod egress;
+mod identity;
 mod ipv6;
 mod leaving;
 mod load;
@@ -23,6 +24,7 @@ use holdfast_e2e::lan::{self, Suite};
 
 fn main() -> ExitCode {
     lan::main(vec![
+        Suite::new("identity", identity::CASES),
         Suite::new("pods", pods::CASES),
         Suite::new("deployment", deployment::CASES),
         Suite::new("manual", manual::CASES),
