@@ -26,7 +26,7 @@ pub fn split(whole: &v1::Topology) -> Vec<v1::TopologyPart> {
     parts[0] = v1::Topology {
         nodes: Vec::new(),
         networks: Vec::new(),
-        unselected_namespaces: Vec::new(),
+        unselected: Vec::new(),
         ..whole.clone()
     };
     for node in &whole.nodes {
@@ -35,8 +35,8 @@ pub fn split(whole: &v1::Topology) -> Vec<v1::TopologyPart> {
     for network in &whole.networks {
         parts[index(network)].networks.push(network.clone());
     }
-    for name in &whole.unselected_namespaces {
-        parts[index(name)].unselected_namespaces.push(name.clone());
+    for name in &whole.unselected {
+        parts[index(name)].unselected.push(name.clone());
     }
     let part = |(index, topology): (u32, v1::Topology)| {
         let bytes = topology.encode_to_vec();
@@ -92,9 +92,7 @@ impl Parts {
             for mut part in parts {
                 whole.nodes.append(&mut part.nodes);
                 whole.networks.append(&mut part.networks);
-                whole
-                    .unselected_namespaces
-                    .append(&mut part.unselected_namespaces);
+                whole.unselected.append(&mut part.unselected);
             }
             order.topology = Some(whole);
         }

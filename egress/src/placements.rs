@@ -274,9 +274,9 @@ impl Placements {
                 has_egresses: cluster.reach.has_egresses,
                 has_floating_pools: self.has_floating_pools,
             }),
-            unselected_namespaces: cluster
+            unselected: cluster
                 .reach
-                .unselected_namespaces
+                .unselected
                 .iter()
                 .map(Name::to_string)
                 .collect(),

@@ -45,6 +45,10 @@ impl Sandboxes {
         self.0.retain(|node, _| is_kept(node));
     }
 
+    pub fn list_addresses(&self, node: &Name) -> &[(IpAddr, Name)] {
+        self.0.get(node).map_or(&[], |report| &report.addresses)
+    }
+
     /// The Pod IPs whose outbound connections a Node holds back.
     pub fn list_waiting(&self, node: &Name) -> &[IpAddr] {
         self.0.get(node).map_or(&[], |report| &report.waiting)

@@ -1,6 +1,7 @@
 //! The leader's end of the agents' streams: accepts them, handles each heartbeat (`NodeReport`),
 //! and sends leases and updates (`NodeOrder`).
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use holdfast_api::gateway::HAND_OVER_MAX;
@@ -12,6 +13,7 @@ use ipnet::IpNet;
 use super::stream_state::Stream;
 use super::{Coordinator, LedgerCopy};
 use crate::floating_map::Mappings;
+use crate::floating_map::Target;
 use crate::lease::{Agent, IDLE_HEARTBEAT_INTERVAL, Identity};
 use crate::messages::{Hello, Output, Proposal, Rows, StreamOutput};
 use crate::options::to_millis;
@@ -273,14 +275,32 @@ impl Coordinator {
     }
 
     fn record_sandboxes(&mut self, node: &Name, reported: v1::Sandboxes) {
+        let before = self.sandboxes.list_addresses(node).to_vec();
         let Some(sandboxes) = self.sandboxes.handle_report(node, reported) else {
             return;
         };
         self.outputs
             .push(Output::Sandboxes(node.clone(), sandboxes));
+        if !self.floating.has_node(node) {
+            return;
+        }
+
+        let [before, now] =
+            [&before[..], self.sandboxes.list_addresses(node)].map(BTreeSet::from_iter);
+        let changed: Vec<_> = before.symmetric_difference(&now).collect();
+        let is_concerned = |target: &Target| {
+            target.node == *node
+                && changed
+                    .iter()
+                    .any(|(ip, uid)| target.uid == *uid || target.pod_ip == Some(*ip))
+        };
 
         // The ledger has the Pod IP that applies without a record.
-        if self.floating.has_node(node) {
+        if self
+            .floating
+            .list_targets()
+            .any(|(_, target)| is_concerned(target))
+        {
             self.ledger_copy = LedgerCopy::Stale;
         }
     }

@@ -324,6 +324,36 @@ async fn a_node_awaits_a_selected_pod_whose_sandbox_has_died() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_critical_workload_is_unselected_while_none_of_its_pods_is_selected() {
+    let mut fixture = Fixture::new();
+    fixture.show::<Egresses>(egress(
+        &json!({"podSelector": {"matchLabels": {"app": "out"}}}),
+    ));
+    fixture.send(WatchEvent::Listed(Kind::Pod));
+
+    let mut unselected = Vec::new();
+    for (name, priority, app, expected) in [
+        ("csi-a", 2_000_000_000, "csi", "db/csi-"),
+        ("web-a", 0, "web", "db/csi-"),
+        ("csi-b", 2_000_000_000, "out", ""),
+    ] {
+        let mut pod = pod(name, &[]);
+        pod["spec"]["priority"] = priority.into();
+        pod["metadata"]["labels"] = json!({"app": app});
+        fixture.show::<Pods>(pod);
+
+        while let Some(update) = fixture.next().await {
+            unselected = update.cluster.map_or(unselected, |it| it.reach.unselected);
+        }
+        assert_eq!(
+            unselected.iter().map(|it| &**it).collect::<String>(),
+            expected,
+            "{name}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_cluster_is_sent_when_it_changes_even_if_service_cidrs_cannot_be_listed() {
     let node = |unschedulable: bool, message: &str| {
         json!({

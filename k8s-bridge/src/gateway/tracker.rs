@@ -519,6 +519,12 @@ impl Tracker {
         };
         self.selection
             .set_floating(uid, translate::floating::is_requested(pod));
+        if pod.is_system_critical()
+            && let Some((prefix, _)) = running.name.rsplit_once('-')
+        {
+            let workload = format!("{}/{prefix}-", running.namespace);
+            self.selection.set_critical(uid, workload.into());
+        }
         self.selection.put_pod(running, labels);
         if translate::pod_is_gone(pod) {
             self.selection.delete_pod(uid);

@@ -47,6 +47,11 @@ impl Pod {
         !is_finished && !self.status.needs_sandbox && !self.status.pod_ips.is_empty()
     }
 
+    /// Whether it has one of the two built-in priority classes, which no other class can reach.
+    pub fn is_system_critical(&self) -> bool {
+        self.spec.priority >= Some(2_000_000_000)
+    }
+
     /// Deserializes a Pod and its progress in one pass.
     pub fn deserialize_with_progress<'de, D: Deserializer<'de>>(
         deserializer: D,
@@ -61,6 +66,7 @@ impl Pod {
         let spec = PodSpec {
             host_network: spec.host_network,
             node_name: spec.node_name,
+            priority: spec.priority,
             termination_grace_period_seconds: spec.termination_grace_period_seconds,
         };
         let status = status.into();
@@ -148,6 +154,9 @@ pub struct PodSpec {
     /// The Node that it is scheduled to, if any.
     #[serde(default)]
     pub node_name: Option<Name>,
+    /// The priority that admission has given it.
+    #[serde(default)]
+    pub priority: Option<i32>,
     /// The time that its containers have to terminate, in seconds.
     #[serde(default)]
     pub termination_grace_period_seconds: Option<i64>,
@@ -183,6 +192,7 @@ struct WrittenSpec {
     #[serde(deserialize_with = "null_is_default")]
     host_network: bool,
     node_name: Option<Name>,
+    priority: Option<i32>,
     termination_grace_period_seconds: Option<i64>,
     #[serde(deserialize_with = "null_is_default")]
     readiness_gates: Vec<WrittenGate>,

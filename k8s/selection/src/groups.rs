@@ -18,8 +18,9 @@ pub type Overlaps = BTreeMap<Name, BTreeSet<Name>>;
 pub struct Reach {
     /// Whether any Egress has a valid selector.
     pub has_egresses: bool,
-    /// If so, the Namespaces in which none could select a Pod, ascending.
-    pub unselected_namespaces: Vec<Name>,
+    /// If so, the Namespaces in which none could select a Pod, and the critical workloads of which
+    /// none selects one, ascending.
+    pub unselected: Vec<Name>,
 }
 
 /// The key of a label group.
@@ -209,6 +210,11 @@ impl LabelGroups {
         pods
     }
 
+    /// Makes the next [`LabelGroups::take_reach`] return one.
+    pub fn mark_reach_changed(&mut self) {
+        self.is_reach_taken = false;
+    }
+
     /// Returns the reach of the rules, or `None` if it is known to be unchanged since the last call.
     pub fn take_reach(&mut self) -> Option<Reach> {
         if std::mem::replace(&mut self.is_reach_taken, true) {
@@ -226,7 +232,7 @@ impl LabelGroups {
         names.sort_unstable();
         Some(Reach {
             has_egresses: true,
-            unselected_namespaces: names,
+            unselected: names,
         })
     }
 

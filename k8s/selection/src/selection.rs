@@ -107,6 +107,8 @@ pub struct Selection {
     is_floating_enabled: bool,
     /// Those of them that an Egress selects, which are few.
     selected_floating: BTreeSet<Name>,
+    /// The workload of each Pod that the controller may need for its start, such as a storage driver.
+    critical: HashMap<Name, Name>,
 }
 
 impl Selection {
@@ -137,6 +139,12 @@ impl Selection {
         } else {
             self.floating.remove(uid);
         }
+    }
+
+    /// Records that a Pod is system-critical. Call it with each [`Selection::put_pod`].
+    pub fn set_critical(&mut self, uid: &Name, workload: Name) {
+        self.critical.insert(uid.clone(), workload);
+        self.groups.mark_reach_changed();
     }
 
     /// Until this is on, such a request changes nothing.
@@ -212,6 +220,9 @@ impl Selection {
             self.members.remove(uid);
             self.selected_floating.remove(uid);
             self.floating.remove(uid);
+            if self.critical.remove(uid).is_some() {
+                self.groups.mark_reach_changed();
+            }
         }
     }
 
@@ -260,7 +271,26 @@ impl Selection {
     /// Returns the reach of the Egresses, or `None` if it is known to be unchanged since the last
     /// call.
     pub fn take_reach(&mut self) -> Option<Reach> {
-        self.groups.take_reach()
+        let mut reach = self.groups.take_reach()?;
+
+        let mut is_unselected = BTreeMap::<&Name, bool>::new();
+        for (uid, workload) in &self.critical {
+            let precedence = self
+                .members
+                .get(uid)
+                .and_then(|it| self.groups.precedence(&it.group));
+            *is_unselected.entry(workload).or_insert(reach.has_egresses) &=
+                precedence.is_some_and(|it| it.candidates.is_empty());
+        }
+
+        let workloads = is_unselected
+            .into_iter()
+            .filter(|(_, is_unselected)| *is_unselected);
+        reach
+            .unselected
+            .extend(workloads.map(|(workload, _)| workload.clone()));
+        reach.unselected.sort_unstable();
+        Some(reach)
     }
 
     /// Marks the attached addresses whose Pods are missing from the complete list. Their containers

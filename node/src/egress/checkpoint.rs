@@ -186,7 +186,7 @@ fn build_topology(orders: &DesiredState) -> v1::Topology {
         networks: format_all(&orders.networks),
         pools: format_all(&orders.pools),
         selectors: Some(orders.selectors.kinds),
-        unselected_namespaces: format_all(&orders.selectors.unselected_namespaces),
+        unselected: format_all(&orders.selectors.unselected),
         ..v1::Topology::default()
     }
 }
@@ -271,7 +271,7 @@ fn strip_verdicts(file: &Path) -> io::Result<()> {
     let mut checkpoint = Checkpoint::decode(&*fs::read(file)?)?;
     checkpoint.routes.clear();
     if let Some(topology) = &mut checkpoint.topology {
-        topology.unselected_namespaces.clear();
+        topology.unselected.clear();
         topology.selectors = Some(v1::topology::Selectors {
             has_egresses: true,
             has_floating_pools: true,

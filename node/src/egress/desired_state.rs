@@ -69,6 +69,14 @@ impl DesiredState {
         }
     }
 
+    /// Whether the route that applies to a Pod IP is the leader's.
+    pub fn is_named(&self, address: IpAddr) -> bool {
+        let pod = self.pods.by_ip.get(&address);
+        self.routes
+            .get(&address)
+            .is_some_and(|route| pod.is_none_or(|pod| pod.uid == route.pod_uid))
+    }
+
     /// All routes that apply.
     pub fn list_routes(&self) -> impl Iterator<Item = (IpAddr, &v1::PodRoute)> {
         let unnamed = self

@@ -219,7 +219,8 @@ impl State {
         registry.register("egress_discarded_connections", help, self.discarded.clone());
         let help = "ARP and NDP packets in which another host claimed an egress IP of this Node";
         registry.register("egress_duplicate_claims", help, self.duplicates.clone());
-        let help = "Pods whose outbound connections were held back until they had a verdict";
+        let help =
+            "Pod IPs whose outbound connections were held back until their Pod was identified";
         registry.register("egress_pod_waits", help, self.waits.clone());
         let help = "Packets of unidentified Pods that left the cluster after five minutes without an agent";
         registry.register(
@@ -263,7 +264,7 @@ impl State {
             ),
             (
                 "egress_waiting_pods",
-                "Pods whose outbound connections are being held back",
+                "Pod IPs whose outbound connections are being held back",
                 i64::try_from(readings.waiting).ok(),
             ),
             (

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use tracing::warn;
+use tracing::info;
 
+use super::desired_state::DesiredState;
 use super::identity::LocalPods;
 
 #[derive(Default)]
@@ -38,19 +39,22 @@ impl Waiting {
 
             if is_new {
                 count += 1;
-                warn!(pod = %address, uid, "held back the outbound connections of a Pod that had no verdict yet");
+                info!(pod = %address, uid, "held back the outbound connections of a Pod that had no verdict yet");
             }
             self.held.insert(address, uid);
         }
         count
     }
 
-    /// The IPs of the Pods that still wait.
-    pub fn list<'a>(&'a self, pods: &'a LocalPods) -> impl Iterator<Item = IpAddr> {
+    /// The IPs of the Pods that still wait. A selected one needs the leader's route.
+    pub fn list<'a>(
+        &'a self,
+        pods: &'a LocalPods,
+        orders: &'a DesiredState,
+    ) -> impl Iterator<Item = IpAddr> {
         let waits = |address: &IpAddr| {
-            pods.by_ip
-                .get(address)
-                .is_none_or(|pod| pod.verdict.is_none())
+            let pod = pods.by_ip.get(address);
+            pod.is_none_or(|pod| !pod.is_open() && !orders.is_named(*address))
         };
         self.held.keys().copied().filter(waits)
     }

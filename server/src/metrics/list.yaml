@@ -805,8 +805,13 @@
       labels: {reason: [unplaced, unknown, stray, misdirected, untracked]}
       panel: Dropped packets
     - name: agent_egress_unknown_pod_packets_total
-      help: Packets that left the cluster without egress SNAT because the agent did not know their Pod yet
+      help: Packets of unidentified Pods that left the cluster after five minutes without an agent
       panel: Packets from unknown Pods
+    - name: agent_egress_pod_waits_total
+      help: Pod IPs whose outbound connections were held back until their Pod was identified
+    - name: agent_egress_waiting_pods
+      help: Pod IPs whose outbound connections are being held back
+      panel: Waiting Pods
     - name: agent_egress_repairs_total
       help: Repairs of kernel state that another process had changed
       labels: {what: [addresses, fence, routes, tables]}

@@ -153,7 +153,7 @@ impl Model {
         });
         Reach {
             has_egresses,
-            unselected_namespaces: unselected.map(|(name, _)| name.clone()).collect(),
+            unselected: unselected.map(|(name, _)| name.clone()).collect(),
         }
     }
 

@@ -45,7 +45,7 @@ impl DataPlane {
         self.read_network(&orders.list_node_ips())?;
         if self.forwarder.is_some() {
             self.renew_timers(orders);
-            self.report_waiting();
+            self.report_waiting(orders);
         }
 
         // Rules that are built from incomplete routes would interrupt selected Pods.

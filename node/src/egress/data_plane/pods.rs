@@ -77,8 +77,8 @@ impl DataPlane {
             .clone_from(&self.identifier.recorded);
         self.reporter.next.questions = self.identifier.ties.questions();
 
+        self.admit_by_ip(&pods);
         if pods != self.pods {
-            self.admit_by_ip(&pods);
             self.backlog
                 .push_pods(pods.clone(), &self.orders, is_urgent, now);
             self.pods = pods;
@@ -100,7 +100,10 @@ impl DataPlane {
         for address in before.difference(&now) {
             self.commands.send(Command::EndAdmission(*address));
         }
-        for address in now.difference(&before) {
+
+        // An admission expires, and without a leader's routes the tables do not follow it.
+        let has_routes = self.orders.has_routes;
+        for address in now.iter().filter(|it| !has_routes || !before.contains(it)) {
             self.commands.send(Command::Admit(*address));
         }
     }
@@ -113,7 +116,7 @@ impl DataPlane {
         }
     }
 
-    pub(super) fn report_waiting(&mut self) {
+    pub(super) fn report_waiting(&mut self, orders: &DesiredState) {
         let dropped = nft::read_expiries(&self.netfilter, INET, WAITING);
         let dropped = self
             .faults
@@ -125,7 +128,7 @@ impl DataPlane {
 
         let waiting: Vec<String> = self
             .waiting
-            .list(&self.pods)
+            .list(&self.pods, orders)
             .map(|pod| pod.to_string())
             .collect();
         self.state.readings().waiting = waiting.len();

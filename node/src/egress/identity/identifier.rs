@@ -171,6 +171,7 @@ impl Identifier {
             on_bridge
                 .map(|route| route.destination)
                 .or_else(|| exempt.find(|range| range.contains(&pod)))
+                .or_else(|| find_neighbourhood(network, pod))
         };
         let unknown = self
             .ties
@@ -190,6 +191,18 @@ impl Identifier {
         self.other_ranges = self.other_ranges.cidrs().chain(learnt).collect();
         known.cidrs().chain(self.other_ranges.cidrs()).collect()
     }
+}
+
+/// The usual size of a Node's range, around a Pod that has a host route to a link of its own. Only
+/// such links are closed, so a range that is too large holds nobody else back.
+fn find_neighbourhood(network: &Network, pod: IpAddr) -> Option<IpNet> {
+    let route = network.route_to(pod)?;
+    Guard::find(network, pod, route.link)?;
+    Some(
+        IpNet::new(pod, if pod.is_ipv4() { 24 } else { 64 })
+            .ok()?
+            .trunc(),
+    )
 }
 
 fn list_uplinks(network: &Network, node_ips: &[IpAddr]) -> BTreeSet<u32> {

@@ -25,6 +25,8 @@ use crate::files::with_path;
 
 /// The interface that Kubernetes takes a Pod's IPs from.
 const PRIMARY_INTERFACE: &str = "eth0";
+/// The kubelet sets this annotation, whatever the Pod has.
+const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
 
 /// One interface of a Pod's sandbox.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -35,6 +37,8 @@ pub struct Sandbox {
     pub namespace: String,
     pub name: String,
     pub is_primary: bool,
+    /// Whether the kubelet has the Pod from elsewhere than the API server.
+    pub is_static: bool,
     pub addresses: Vec<IpAddr>,
     /// The path of its network namespace. `None` for a record of this boot's journal whose
     /// namespace the agent cannot see.
@@ -101,7 +105,9 @@ impl Sandbox {
             .or_else(|| inside.into_iter().next()?.sandbox)?;
 
         let annotations = cached.capability_args.annotations;
+        let source = annotations.as_ref().and_then(|all| all.get(CONFIG_SOURCE));
         Some(Sandbox {
+            is_static: source.is_some_and(|source| source != "api"),
             container: cached.container_id,
             uid,
             namespace: args.remove("K8S_POD_NAMESPACE").unwrap_or_default(),
@@ -137,6 +143,7 @@ impl Sandbox {
             namespace: add.pod.namespace,
             name: add.pod.name,
             is_primary: add.id.interface() == PRIMARY_INTERFACE,
+            is_static: false,
             addresses: addresses.iter().map(|ip| ip.address.addr()).collect(),
             netns: (!add.netns.is_empty()).then(|| add.netns.into()),
             links: Vec::new(),
@@ -272,6 +279,7 @@ fn only_the_complete_record_of_a_pods_own_interface_counts() {
         namespace: "shop".into(),
         name: "db-0".into(),
         is_primary: true,
+        is_static: false,
         addresses: ["10.0.0.2", "fd00::2"].map(|ip| ip.parse().unwrap()).into(),
         netns: Some("/var/run/netns/cni-1".into()),
         links: vec!["veth1".into()],

@@ -20,8 +20,8 @@ pub struct Selectors {
     pub kinds: v1::topology::Selectors,
     /// Whether the leader names them, and takes the Node's word for its sandboxes.
     pub are_reported: bool,
-    /// A Namespace that the Node has not heard of may be selected.
-    pub unselected_namespaces: BTreeSet<String>,
+    /// As in `Topology`. What the Node has not heard of may be selected.
+    pub unselected: BTreeSet<String>,
 }
 
 impl Selectors {
@@ -36,7 +36,7 @@ impl Selectors {
         Selectors {
             kinds,
             are_reported: topology.selectors.is_some(),
-            unselected_namespaces: topology.unselected_namespaces.iter().cloned().collect(),
+            unselected: topology.unselected.iter().cloned().collect(),
         }
     }
 
@@ -49,9 +49,12 @@ impl Selectors {
         let may_float = sandbox
             .asks_for_floating_ip
             .unwrap_or(self.kinds.has_floating_pools);
-        let may_have_egress =
-            self.kinds.has_egresses && !self.unselected_namespaces.contains(&sandbox.namespace);
-        may_float || may_have_egress
+
+        let pod = format!("{}/{}", sandbox.namespace, sandbox.name);
+        let workload = pod.trim_end_matches(|it| it != '-' && it != '/');
+        let is_unselected =
+            self.unselected.contains(&sandbox.namespace) || self.unselected.contains(workload);
+        may_float || (self.kinds.has_egresses && !is_unselected)
     }
 }
 

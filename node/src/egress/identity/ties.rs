@@ -17,7 +17,7 @@ use super::selectors::{Selectors, is_needed_by_controller};
 use super::tags::{self, Tag};
 use crate::egress::options::GatewayOptions;
 use crate::netlink::ip::Networks;
-use crate::netlink::network::{Link, Network};
+use crate::netlink::network::{CILIUM_LINK, Link, Network};
 
 /// How long a new link waits for its record, on a Node that has records.
 pub const RECORD_WAIT: Duration = Duration::from_secs(5);
@@ -328,8 +328,12 @@ impl Ties {
 
     /// A CNI makes the link before the runtime writes the record.
     fn may_get_record(&self, link: u32, evidence: &Evidence) -> bool {
+        !evidence.sandboxes.is_empty() && self.is_new(link, evidence)
+    }
+
+    fn is_new(&self, link: u32, evidence: &Evidence) -> bool {
         let seen = self.sightings.as_ref().and_then(|all| all.get(&link)?.at);
-        !evidence.sandboxes.is_empty() && seen.is_some_and(|at| evidence.now < at + RECORD_WAIT)
+        seen.is_some_and(|at| evidence.now < at + RECORD_WAIT)
     }
 
     /// The links that may pass although their Pod has no verdict. With `is_closing` that is all of
@@ -344,7 +348,12 @@ impl Ties {
             let is_tied = |tie: &Tie| {
                 (tie.address, &tie.uid) == (address, &route.pod_uid) && is_live(tie.tag, tags)
             };
-            self.all.iter().any(is_tied) || is_behind_shared_link(address, evidence)
+            // Cilium's Pods share a route, and yet each has a link of its own, which may be the new one.
+            let has_no_link = || {
+                is_behind_shared_link(address, evidence)
+                    && evidence.network.link_named(CILIUM_LINK).is_none()
+            };
+            self.all.iter().any(is_tied) || has_no_link()
         };
         let are_selected_found = || {
             let mut selected = self.routes.iter().filter(|(_, route)| is_selected(route));
@@ -399,7 +408,7 @@ impl Ties {
             let tie = &self.all[at];
             if tie.verdict.is_none() && is_live(tie.tag, tags) {
                 let is_admitted = is_closing || admitted.iter().any(|link| tags[link] == tie.tag);
-                self.all[at].verdict = self.infer_verdict(tie, evidence, is_admitted);
+                self.all[at].verdict = self.infer_verdict(tie, evidence, tags, is_admitted);
             }
         }
     }
@@ -409,6 +418,7 @@ impl Ties {
         &self,
         tie: &Tie,
         evidence: &Evidence,
+        tags: &Tags,
         is_admitted: bool,
     ) -> Option<v1::PodRoute> {
         let open = v1::PodRoute {
@@ -446,7 +456,12 @@ impl Ties {
 
         let is_unselected =
             self.is_closed && sandbox.is_some_and(|it| !evidence.selectors.may_select(it));
-        (is_admitted || is_unselected).then_some(open)
+        // Nothing can select a static Pod without a mirror Pod, and the leader never names it.
+        let is_unmirrored = sandbox.is_some_and(|it| it.is_static)
+            && tags
+                .iter()
+                .any(|(link, tag)| *tag == tie.tag && !self.is_new(*link, evidence));
+        (is_admitted || is_unselected || is_unmirrored).then_some(open)
     }
 
     /// An ended tie is kept for as long as the leader may name its Pod with its IP.
@@ -579,15 +594,17 @@ impl Ties {
 
     /// Whether a route still has to be tied, or a link that may be a Pod's is not identified.
     pub fn is_searching(&self, evidence: &Evidence, groups: &BTreeMap<u32, u32>) -> bool {
-        let is_new = |(link, sighting): (&u32, &Sighting)| {
-            !groups.contains_key(link)
-                && sighting
-                    .at
-                    .is_some_and(|at| evidence.now < at + RECORD_WAIT)
+        let has_no_verdict = |link: &u32| {
+            let mut ties = self.all.iter();
+            groups.get(link).is_none_or(|group| {
+                ties.any(|tie| tie.tag == Tag::from_group(*group) && tie.verdict.is_none())
+            })
         };
+        let mut links = self.sightings.iter().flat_map(BTreeMap::keys);
         let mut unused = self.list_unused_reports(&read_tags(groups)).into_iter();
+
         unused.any(|(address, _)| !is_behind_shared_link(address, evidence))
-            || self.sightings.iter().flatten().any(is_new)
+            || links.any(|link| self.is_new(*link, evidence) && has_no_verdict(link))
     }
 }
 

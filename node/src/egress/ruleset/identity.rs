@@ -369,13 +369,29 @@ impl Plan<'_> {
             rules.push(tcp.clone().has_none_of(TCP_FLAGS, SYN).accept());
             rules.push(tcp.has_any_of(TCP_FLAGS, ACK).accept());
         }
-        for (bridge, mac) in self
-            .bridges()
-            .filter_map(|bridge| Some((bridge, bridge.mac?)))
-        {
-            let name = format!("{}\0", bridge.name);
-            let of_bridge = Rule::any().equals(Field::Meta(MetaKey::BriIifname), name);
-            rules.push(of_bridge.set_ether_daddr(mac).set_pkttype_host());
+
+        // Not every kernel can match a port's bridge, so the source tells which it is.
+        for index in self.uplinks.keys() {
+            let Some(mac) = self.bridge_at(*index).and_then(|bridge| bridge.mac) else {
+                continue;
+            };
+            let routes = self
+                .network
+                .main_routes
+                .iter()
+                .filter(|route| route.link == *index);
+            let subnets = routes
+                .map(|route| route.destination)
+                .filter(|it| it.prefix_len() > 0);
+
+            let set = format!("behind-{index}-v");
+            table.add_interval_set(&set, &subnets.collect());
+            rules.extend(for_both_families(|rule| {
+                rule.in_set(Source, &set)
+                    .set_ether_daddr(mac)
+                    .set_pkttype_host()
+                    .accept()
+            }));
         }
         table.add_chain("unknown-port", None, rules);
     }

@@ -1,6 +1,9 @@
 //! Prerouting: decides whether a packet is ignored, dropped, tunnelled, or routed out of the
 //! cluster.
 
+use std::net::IpAddr;
+
+use super::identity::SELECTED_HERE;
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
@@ -37,8 +40,9 @@ fn drop_untracked() -> Rule {
 
 impl Plan<'_> {
     pub(super) fn add_steering_chains(&self, table: &mut Table) {
-        let own = |path: &Path| match path.verdict {
+        let own = |address: IpAddr, path: &Path| match path.verdict {
             Verdict::Bypass => BYPASS_CHAIN.to_owned(),
+            Verdict::Drop if !self.orders.is_named(address) => "wait".to_owned(),
             Verdict::Drop => "unplaced".to_owned(),
             Verdict::Tunnel => "to-tunnel".to_owned(),
             Verdict::Snat(source) => exit_chain_name(source),
@@ -48,7 +52,7 @@ impl Plan<'_> {
             "pods",
             Destination,
             self.local_pods()
-                .map(|(address, pod)| (address, pod.paths.map(own))),
+                .map(|(address, pod)| (address, pod.paths.map(|path| own(address, path)))),
         );
         let guest = |path: &Path| match path.verdict {
             Verdict::Snat(source) => exit_chain_name(source),
@@ -79,6 +83,10 @@ impl Plan<'_> {
         }));
         rules.push(match_local_destination().accept());
         rules.extend(for_both_families(|rule| rule.vmap(Source, "pods")));
+        // While a flush commits, the maps are empty before the rules are gone.
+        rules.extend(for_both_families(|rule| {
+            rule.in_set(Source, SELECTED_HERE).discard()
+        }));
         table.add_chain(
             "steer",
             Some(Hook::Filter(PreRouting, self.options.hook_priority)),

@@ -52,7 +52,7 @@ fn build_tie(selected: bool) -> Tie {
 fn save(disk: &TempDir, writer: &mut CheckpointWriter, selected: bool) {
     let mut node = Node::routed();
     node.desired.selectors.kinds.has_egresses = true;
-    node.desired.selectors.unselected_namespaces = ["free".to_owned()].into();
+    node.desired.selectors.unselected = ["free".to_owned()].into();
 
     let mut identifier = boot(disk).identifier;
     identifier.ties = Ties::new("here".into(), vec![build_tie(selected)]);
@@ -79,13 +79,7 @@ fn the_verdicts_the_selectors_and_the_epochs_outlast_a_reboot() {
         start.checkpoint.epochs,
         [("10.88.200.1".to_owned(), 7)].into()
     );
-    assert!(
-        start
-            .orders
-            .selectors
-            .unselected_namespaces
-            .contains("free")
-    );
+    assert!(start.orders.selectors.unselected.contains("free"));
     assert_eq!(start.orders.networks, Node::routed().desired.networks);
 }
 
@@ -107,7 +101,7 @@ fn a_checkpoint_that_cannot_be_replaced_closes_for_all_pods() {
     });
 
     let selectors = boot(&disk).orders.selectors;
-    assert!(selectors.has_any() && selectors.unselected_namespaces.is_empty());
+    assert!(selectors.has_any() && selectors.unselected.is_empty());
 }
 
 #[test]

@@ -43,7 +43,7 @@ impl Host {
     fn without_egresses() -> Host {
         let mut node = Node::routed();
         node.desired.selectors.are_reported = true;
-        node.desired.selectors.unselected_namespaces = ["free".to_owned()].into();
+        node.desired.selectors.unselected = ["free", "shop/csi-5d8f-"].map(str::to_owned).into();
 
         let mut host = Host {
             node,
@@ -121,6 +121,7 @@ impl Host {
             addresses: vec![ip(address)],
             netns: Some("netns".into()),
             asks_for_floating_ip: Some(name == "floating"),
+            is_static: name == "static",
             ..Sandbox::default()
         });
         self.peers.insert(container, self.next_link + 1);
@@ -191,6 +192,8 @@ fn without_a_leader_only_a_pod_that_nothing_could_select_passes() {
         ("free/web", Fate::Open),
         ("free/floating", Fate::Waits),
         ("shop/web", Fate::Waits),
+        ("shop/csi-5d8f-x", Fate::Open),
+        ("shop/csi-5d8f-x-y", Fate::Waits),
         ("kube-system/coredns-1", Fate::Open),
         ("kube-system/web", Fate::Waits),
         ("holdfast/holdfast-0", Fate::Open),
@@ -198,6 +201,22 @@ fn without_a_leader_only_a_pod_that_nothing_could_select_passes() {
         let mut host = Host::new();
         host.start(POD, "u", pod);
         assert_eq!(host.fate(POD), fate, "{pod}");
+    }
+}
+
+#[test]
+fn a_static_pod_passes_unless_the_leader_names_it_in_time() {
+    for (is_named, fate) in [(false, Fate::Open), (true, Fate::Selected)] {
+        let mut host = Host::new();
+        host.start(POD, "u", "shop/static");
+        assert_eq!(host.fate(POD), Fate::Waits);
+
+        if is_named {
+            host.route(POD, "u", true, "1");
+        }
+        host.now += RECORD_WAIT;
+        host.identify();
+        assert_eq!(host.fate(POD), fate);
     }
 }
 

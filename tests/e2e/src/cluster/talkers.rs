@@ -22,8 +22,8 @@ use crate::lab::wait::until_within;
 
 const IMAGE: &str = "localhost/talker:1";
 const PORT: u16 = 7000;
-/// A Node's boot and a kubelet's backoff fit into this.
-const PATIENCE: Duration = Duration::from_mins(4);
+/// A Node's boot, its CNI's start and a kubelet's backoff fit into this.
+const PATIENCE: Duration = Duration::from_mins(6);
 
 /// What a Pod may send from.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -181,8 +181,8 @@ impl Judge {
         talker.build_pod()
     }
 
-    /// Starts a Node, and waits until its agent has closed it. Returns when that was.
-    pub fn boot(&mut self, cluster: &mut Cluster, node: u8) -> SystemTime {
+    /// Starts a Node, and waits until its agent has closed it. Returns that time.
+    pub fn boot(&mut self, cluster: &mut Cluster, node: u8) -> Range<SystemTime> {
         let began = SystemTime::now();
         cluster.power_on(node.into());
 
@@ -195,7 +195,7 @@ impl Judge {
         );
         let closed = SystemTime::now();
         self.boots.push((node, began..closed));
-        closed
+        began..closed
     }
 
     /// How often a Pod has logged this.

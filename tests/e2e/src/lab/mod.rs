@@ -185,6 +185,13 @@ impl Lab {
             || self.replicas.describe().addresses.pop(),
             Option::is_none,
         );
+        until(
+            "no floating IP is left",
+            || self.replicas.items("floating list"),
+            Vec::is_empty,
+        );
+        self.replicas.holdfast("set-aside release --all");
+
         for node in NODES.map(Host::Node) {
             until(
                 &format!("{node} has no egress IP"),

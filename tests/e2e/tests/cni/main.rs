@@ -9,6 +9,7 @@ mod egress;
 mod floating;
 mod network;
 mod policies;
+mod power;
 mod site;
 
 use std::process::ExitCode;
@@ -41,6 +42,7 @@ const BYPASS: &[Case<Site>] = &[case!(cilium::host_routing_is_never_green)];
 const PAGE: &[Case<Network>] = &[case!(cilium::the_page_on_its_own_gateway)];
 /// It comes last, because a Node's boot takes long.
 const POWER_CUT: &[Case<Site>] = &[case!(egress::it_fails_over_and_its_node_returns)];
+const POWER_CUTS: &[Case<Site>] = &[case!(power::no_pod_outruns_the_agent_in_ten_power_cuts)];
 
 fn main() -> ExitCode {
     let name = std::env::var("HOLDFAST_CNI").expect("run this through `cargo xtask cni NAME`");
@@ -52,8 +54,10 @@ fn build_suite((name, cni): (&'static str, Cni)) -> Suite {
     let cases = match (name, cni) {
         (OWN_GATEWAY, _) => return Suite::new(name, PAGE),
         (HOST_ROUTING, _) => vec![BYPASS],
-        (_, Cni::Flannel) => vec![TRAFFIC, STOPS, POWER_CUT],
-        (_, Cni::Calico) => vec![TRAFFIC, POLICIES, POWER_CUT],
+        (_, Cni::Flannel) => vec![TRAFFIC, STOPS, POWER_CUT, POWER_CUTS],
+        (_, Cni::Calico) => vec![TRAFFIC, POLICIES, POWER_CUT, POWER_CUTS],
+        // Its settings make no difference to the order of a boot.
+        (_, Cni::Cilium([])) => vec![TRAFFIC, POLICIES, PROXY, POWER_CUT, POWER_CUTS],
         (_, Cni::Cilium(_)) => vec![TRAFFIC, POLICIES, PROXY, POWER_CUT],
     };
     Suite::new(name, &cases.concat())

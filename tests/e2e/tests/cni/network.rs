@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_e2e::cluster::nodes::Cluster;
 use holdfast_e2e::cluster::replicas::{chart, checkout};
+use holdfast_e2e::cluster::talkers::Judge;
 use holdfast_e2e::harness::{Api, Kind};
 use holdfast_e2e::lab::host::{Dual, Host, ip};
 use holdfast_e2e::lab::objects::{Objects, condition};
@@ -92,6 +93,7 @@ pub struct Pod {
 /// Each Node has a Pod `web-N`.
 pub struct Network {
     pub cluster: Cluster,
+    pub judge: Judge,
     pub objects: Objects,
     pub cni: Cni,
     pub checkout: TempDir,
@@ -105,6 +107,7 @@ impl Fixture for Network {
 
         let cluster = Cluster::without_nodes(directory);
         let mut network = Network {
+            judge: Judge::start(&cluster, env!("CARGO_BIN_EXE_talker")),
             objects: Objects {
                 api: Api::new(RUNTIME.block_on(cluster.client())),
                 runtime: RUNTIME.handle().clone(),

@@ -12,10 +12,10 @@ use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::cut::Cut;
 use holdfast_e2e::lab::floating;
 use holdfast_e2e::lab::host::Host::{Outside, Pod};
-use holdfast_e2e::lab::host::{MANY, NODES, PARTNER, SECOND, SELECTED, of_many};
+use holdfast_e2e::lab::host::{MANY, NODES, PARTNER, SECOND, SELECTED, V4, of_many};
 use holdfast_e2e::lab::objects::applied_to;
 use holdfast_e2e::lab::pool::{ConnectionPool, churn_connections, listen};
-use holdfast_e2e::lab::route::{Connection, Route, expect_sources, expect_usual_sources};
+use holdfast_e2e::lab::route::{Connection, Route, expect_sources};
 use holdfast_e2e::lab::ticker::Ticker;
 use holdfast_e2e::lab::wait::until;
 use holdfast_test_support::seed;
@@ -260,7 +260,7 @@ impl Run<'_> {
                 let pod = Pod(node, 'a');
                 self.stop_flows(node);
                 self.lab.objects.delete(Kind::Pod, &pod.to_string());
-                expect_usual_sources(&[pod]);
+                Route::new(pod, Outside, V4).expect_dropped();
                 self.lab
                     .objects
                     .create_pod(&pod.to_string(), pod, &pod.addresses());

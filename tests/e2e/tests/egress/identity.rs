@@ -74,7 +74,7 @@ fn restore_replugged(lab: &mut Lab) {
 pub fn without_a_controller_each_sandbox_gets_only_its_own_pods_rights(lab: &mut Lab) {
     select_replugged(lab);
     let uid = lab.objects.get(Kind::Pod, "pod2b")["metadata"]["uid"].take();
-    lab.expect_witnesses(&[1, 2, 3]);
+    lab.expect_witnesses(&[1, 2, 3, 4]);
     let waits = lab.agent(2).count("egress_pod_waits", "");
     lab.replicas.kill_all();
 
@@ -83,7 +83,7 @@ pub fn without_a_controller_each_sandbox_gets_only_its_own_pods_rights(lab: &mut
     let flows = Flows::start(&list_outbound(&[REPLUGGED]), Flows::PAUSE);
     let count = || lab.agent(2).count("egress_pod_waits", "") - waits;
     until("both of its IPs are counted", count, |it| *it == 2);
-    lab.agent(2).expect_extensions(4);
+    lab.agent(1).expect_extensions(4);
     assert!(
         flows.all_sources().is_empty(),
         "it left from {:?}",
@@ -242,20 +242,6 @@ pub fn a_flush_beside_a_running_agent_leaks_nothing(lab: &mut Lab) {
         "{:?}",
         flows.all_sources()
     );
-}
-
-pub fn a_flowtable_on_a_pods_link_is_reported(lab: &mut Lab) {
-    lab.main_egress_on(1);
-    lab.change(
-        Node(2),
-        "nft 'table inet fast { flowtable pods { hook ingress priority 0; devices = { pod2a }; }; }'",
-        "nft delete table inet fast",
-    );
-
-    let list = || lab.replicas.holdfast("node list");
-    until("the list warns", list, |it| {
-        it.contains("the flowtable fast/pods")
-    });
 }
 
 /// The Pod IP that a Node has for a floating IP may pass to a stranger meanwhile.

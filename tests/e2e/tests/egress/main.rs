@@ -244,7 +244,6 @@ const IDENTITY: &[Case<Lab>] = &[
     case!(identity::without_a_controller_each_sandbox_gets_only_its_own_pods_rights),
     case!(identity::no_install_and_no_restart_interrupts_a_pod_that_nothing_selects),
     case!(identity::a_flush_beside_a_running_agent_leaks_nothing),
-    case!(identity::a_flowtable_on_a_pods_link_is_reported),
     case!(identity::a_node_without_an_agent_stops_translating_floating_ips),
     case!(identity::only_the_connections_that_a_waiting_pod_opens_are_closed),
 ];

@@ -44,7 +44,7 @@ pub fn only_one_with_pods_is_exempt(lab: &mut Lab) {
     ];
     create_pools(lab, &pools);
     lab.objects.expect_no_fault("main");
-    expect_in_set(2, "pod-ranges4", "203.0.113.9");
+    expect_in_set(2, "checked-sources4", "203.0.113.9");
     expect_sources(&SELECTED, MAIN);
 
     // The Pod's removal has arrived once the next Pod has.
@@ -99,7 +99,7 @@ pub fn the_first_pod_of_one_does_not_leave_with_its_nodes_ip(lab: &mut Lab) {
     let own = ip("10.250.0.7");
     create_pools(lab, &[("new", "10.250.0.0/16", false)]);
     lab.objects.create_egress("main", &["first"], MAIN);
-    expect_in_set(2, "pod-ranges4", "10.250.0.7");
+    expect_in_set(2, "checked-sources4", "10.250.0.7");
 
     lab.objects.delete(Kind::Pod, &HOME.to_string());
     lab.objects.schedule_pod("first", HOME);

@@ -27,6 +27,7 @@ use self::guest::{Guest, USER_NAMESPACES};
 fn main() -> ExitCode {
     let cases: &[Case<Guest>] = &[
         case!(a_missing_module_is_reported_and_loaded_once_it_is_there),
+        case!(a_flowtable_on_a_pods_link_is_reported),
         case!(vlans_and_bonds_carry_traffic_and_are_fenced),
         case!(floating::both_directions_use_the_vlan_of_its_pool),
     ];
@@ -35,7 +36,7 @@ fn main() -> ExitCode {
 
     lan::main(vec![
         Suite::new("kernel", cases),
-        Suite::new(USER_NAMESPACES, &cases[1..]).alone(),
+        Suite::new(USER_NAMESPACES, &cases[2..]).alone(),
         Suite::new("node", node).alone(),
     ])
 }
@@ -110,6 +111,22 @@ fn a_missing_module_is_reported_and_loaded_once_it_is_there(guest: &mut Guest) {
             .nth(1)
             .expect("the message has a command"),
     );
+}
+
+fn a_flowtable_on_a_pods_link_is_reported(guest: &mut Guest) {
+    let pod = Pod(6, 'a');
+    guest
+        .lab
+        .objects
+        .create_pod("pod6a", pod, &pod.addresses()[..1]);
+    guest.lab.objects.confine(&POOLS, Some("node1"));
+    guest.lab.objects.create_egress("main", &[pod], MAIN);
+    guest.start_agent(6, "accepted");
+    expect_source_of_guest_pod(guest, Some(MAIN[V4]));
+
+    guest.shell("ip netns exec node6 nft 'table inet fast { flowtable pods { hook ingress priority 0; devices = { pod6a }; }; }'");
+    guest.expect_warning(6, "the flowtable fast/pods");
+    guest.shell("ip netns exec node6 nft delete table inet fast");
 }
 
 /// Each Egress with its IP, and a route that takes it. The first Pod uses two VLANs.

@@ -108,7 +108,7 @@ pub async fn known_pods_restart_with_the_gateway_alone(replicas: &mut Replicas) 
         })
         .await;
     }
-    let dropped = "nft list chain inet holdfast unplaced | grep 'packets [1-9]'";
+    let dropped = "nft list chain inet holdfast unknown | grep 'packets [1-9]'";
     let has_sent = async || (replicas.cluster.on(node, dropped).code == 0).then_some(());
     eventually_within(
         PATIENCE,

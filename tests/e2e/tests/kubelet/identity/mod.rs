@@ -74,8 +74,8 @@ fn random_outages_give_no_pod_another_source(site: &mut Site) {
 fn run_outage(site: &mut Site, outage: Outage, random: &mut StdRng) {
     match outage {
         Outage::Controller => site.signal(&NODES, "STOP", "holdfast serve"),
-        // The kubelets find the changes only when the API server is gone.
-        Outage::ApiServer => site.signal(&NODES, "STOP", "kubelet "),
+        // The kubelets learn of the new Pods, but can start them only when the API server is gone.
+        Outage::ApiServer => site.signal(&NODES, "STOP", "containerd "),
         Outage::Agent(node) => site.signal(&[node], "STOP", "holdfast agent"),
         Outage::Node(node) => site.cluster.cut_power(node.into()),
     }
@@ -89,7 +89,10 @@ fn run_outage(site: &mut Site, outage: Outage, random: &mut StdRng) {
 
     if outage == Outage::ApiServer {
         site.cluster.stop_api_server();
-        site.signal(&NODES, "CONT", "kubelet ");
+        site.signal(&NODES, "CONT", "containerd ");
+    }
+    for (talker, _) in starts.iter().filter(|(_, count)| *count > 1) {
+        site.kill_sandbox(talker);
     }
     for (talker, count) in &starts {
         site.judge.await_start(talker, *count);
@@ -116,7 +119,8 @@ fn run_outage(site: &mut Site, outage: Outage, random: &mut StdRng) {
     }
 }
 
-/// Returns the Pod that will start during the outage, and which of its starts that is.
+/// Returns the Pod that will start during the outage, and which of its starts that is. For a further
+/// one, the caller kills its sandbox.
 fn change_pod(
     site: &mut Site,
     slot: usize,
@@ -135,7 +139,6 @@ fn change_pod(
     if change == Change::NewSandbox {
         println!("  a new sandbox for {} on node{}", old.name, old.node);
         let count = site.judge.count(&old, "started");
-        site.kill_sandbox(&old);
         return Some((old, count + 1));
     }
 
