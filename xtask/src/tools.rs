@@ -69,7 +69,8 @@ impl Tool {
             Tool::Rclone => "rclone=1.73",
             Tool::Helm4 => "kubernetes-helm=4.2.0",
             Tool::OldestHelm => "kubernetes-helm=3.14.4",
-            Tool::Promtool | Tool::Registry | Tool::DebianPlugins => "",
+            Tool::Promtool | Tool::Registry => "",
+            Tool::DebianPlugins => "bridge host-local loopback",
             Tool::Packaging => "kubernetes-helm=3.19.0 ca-certificates=2026.10.18",
             Tool::Linters => "cargo-deny=0.19.0 shellcheck=0.11.0 actionlint=1.7.12 lychee=0.23.0",
             Tool::KubeRouter => KUBE_ROUTER,
@@ -111,9 +112,9 @@ impl Tool {
             ),
             Tool::DebianPlugins => {
                 let out = sh.create_dir(out.join("debian-plugins"))?;
-                let plugins = ["/usr/lib/cni/bridge", "/usr/lib/cni/host-local"];
-                plugins.iter().try_for_each(|it| {
-                    install_from_debian(sh, it, &["containernetworking-plugins"], work, &out)
+                self.pin().split(' ').try_for_each(|plugin| {
+                    let path = format!("/usr/lib/cni/{plugin}");
+                    install_from_debian(sh, &path, &["containernetworking-plugins"], work, &out)
                 })
             }
             Tool::Rclone => install_from_conda(sh, self.pin(), "rclone", work, out),

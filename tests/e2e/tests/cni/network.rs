@@ -127,6 +127,7 @@ impl Fixture for Network {
             Cni::Cilium(values) => network.install_cilium(values),
         }
 
+        network.cluster.apply(&[build_daemon_set(cni)]);
         network.cluster = network.cluster.with_real_cni(cni.name());
         network.await_nodes();
 
@@ -312,6 +313,38 @@ fn link_host(name: &str, namespace: &Path) {
     let link = Path::new("/run/netns").join(name);
     drop(std::fs::remove_file(&link));
     std::os::unix::fs::symlink(namespace, link).expect("a link");
+}
+
+/// Starts the CNI's daemon as late in a boot as its own DaemonSet would.
+fn build_daemon_set(cni: Cni) -> Value {
+    let init_containers = match cni {
+        Cni::Flannel => 2,
+        Cni::Calico => 3,
+        Cni::Cilium(_) => 6,
+    };
+    let build_init = |number: u8| json!({"name": format!("init-{number}"), "image": "localhost/bash:1", "args": ["-c", ":"]});
+
+    let labels = json!({"app": "cni"});
+    let spec = json!({
+        "hostNetwork": true,
+        "priorityClassName": "system-node-critical",
+        "tolerations": [{"operator": "Exists"}],
+        "volumes": [{"name": "run", "hostPath": {"path": "/run"}}],
+        "initContainers": (0..init_containers).map(build_init).collect::<Value>(),
+        "containers": [{
+            "name": "daemon",
+            "image": "localhost/bash:1",
+            "args": ["-c", ": > /host/cni-container; read"],
+            "stdin": true,
+            "volumeMounts": [{"name": "run", "mountPath": "/host"}],
+        }],
+    });
+    json!({
+        "apiVersion": "apps/v1",
+        "kind": "DaemonSet",
+        "metadata": {"namespace": "kube-system", "name": "cni"},
+        "spec": {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": spec}},
+    })
 }
 
 /// Its shell waits for input.

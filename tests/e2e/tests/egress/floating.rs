@@ -379,6 +379,7 @@ pub fn it_opens_no_port_of_a_node_nor_of_the_next_pod(lab: &mut Lab) {
     );
 
     // The Pod sends before its kubelet reports it.
+    Node(2).shell("./replug-pod2b");
     let flows = Flows::to_partner(&[home]);
     lab.observer.watch(20);
     lab.objects.report_addresses("db-0", &home.addresses());
