@@ -134,14 +134,9 @@ async fn run_until(options: Options, stop: impl Future<Output = ()>) -> io::Resu
 
     let mut tasks = JoinSet::new();
     if let Some(address) = metrics_listen {
+        let listener = holdfast_listener::bind_tcp(&address).await;
         let unbound = |error| io::Error::other(format!("metrics-listen: {address}: {error}"));
-        tasks.spawn(
-            health.clone().serve(
-                holdfast_listener::bind_tcp(&address)
-                    .await
-                    .map_err(unbound)?,
-            ),
-        );
+        tasks.spawn(health.clone().serve(listener.map_err(unbound)?));
     }
     let adds = AddServer {
         controller: controller.clone(),

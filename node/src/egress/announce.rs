@@ -40,6 +40,7 @@ pub enum Outgoing {
     Unicast(Mac),
 }
 
+#[allow(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Claim {
     pub epoch: u64,
     pub phase: Phase,

@@ -33,6 +33,7 @@ pub struct State {
 }
 
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(super) struct Readings {
     /// Whether the agent forwards no Pod's traffic, so that no Pod waits for the tables.
     pub only_hosts_ips: bool,

@@ -99,7 +99,7 @@ impl Leader {
                         node,
                         stream,
                         report,
-                        extension: Box::new(extension),
+                        extension,
                         is_renewed: renewal.is_some(),
                     }
                 }

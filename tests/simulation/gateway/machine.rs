@@ -426,7 +426,7 @@ impl Machine {
                     self.tamper.iter().for_each(|tamper| tamper(&mut report));
                     network.send_request(
                         self.stream.expect("the engine has a stream"),
-                        Request::Heartbeat(report, extension),
+                        Request::Heartbeat(report, Box::new(extension)),
                     );
                 }
                 Effect::CloseStream => {

@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 
 pub enum Request {
     Hello(Hello),
-    Heartbeat(Box<v1::NodeReport>, v1::ReportExtension),
+    Heartbeat(Box<v1::NodeReport>, Box<v1::ReportExtension>),
     Close,
 }
 
@@ -120,7 +120,7 @@ impl Network {
     pub fn send_request(&mut self, id: u64, request: Request) {
         if let Request::Heartbeat(report, extension) = &request {
             self.heartbeats += 1;
-            self.record_message(id, &**report, extension);
+            self.record_message(id, &**report, &**extension);
         }
         let arrival = self.draw_arrival();
         if let Some(stream) = self.streams.get_mut(&id) {

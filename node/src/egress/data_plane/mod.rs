@@ -93,6 +93,7 @@ pub struct Channels {
     pub events: std::sync::mpsc::Sender<Event>,
 }
 
+#[allow(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct DataPlane {
     node: String,
     options: GatewayOptions,

@@ -229,8 +229,8 @@ impl Plan<'_> {
             let to_peer = from_pod(*pod).in_set(OriginalDestination, PEER_RANGES);
             let is_hosted =
                 self.exits.contains_key(address) && self.floating.local.get(address) == Some(pod);
-            let if_hosted = is_hosted.then(|| to_peer.clone().snat(*address, None));
-            if_hosted.into_iter().chain([to_peer.goto("unplaced")])
+            let translate = is_hosted.then(|| to_peer.clone().snat(*address, None));
+            translate.into_iter().chain([to_peer.goto("unplaced")])
         });
         table.add_chain("hairpin", None, to_itself.chain(to_peers));
     }

@@ -82,7 +82,7 @@ impl Plan<'_> {
         // A frame for the Node itself is left to the inet table, which can tell a reply.
         let mut rules = vec![
             Rule::any().set_priority(FROM_OTHER_PORT),
-            Rule::any().is_for_host().accept(),
+            Rule::any().for_host().accept(),
         ];
         for near in ["internal", "lans"] {
             rules.extend(for_both_families(|rule| {

@@ -130,7 +130,7 @@ impl Plan<'_> {
         table.add_set("named", self.local_pods().map(|(address, _)| address));
 
         let is_far = |rule: Rule, end| rule.not_in_set(end, "internal").not_in_set(end, "lans");
-        let mut rules = vec![Rule::any().is_for_host().accept()];
+        let mut rules = vec![Rule::any().for_host().accept()];
         rules.extend(match_peer_traffic(Source).map(|rule| rule.vmap(Source, "from-pods")));
         for (far, pod, map, pods) in [
             (Destination, Source, "from-pods", outward),

@@ -270,7 +270,7 @@ impl Rule {
     }
 
     /// `meta pkttype host`.
-    pub fn is_for_host(self) -> Rule {
+    pub fn for_host(self) -> Rule {
         self.equals(Field::Meta(MetaKey::PacketType), [0])
     }
 
