@@ -128,8 +128,6 @@ impl World {
 
     /// It is built from the Pods, so that it also exposes an error in the leader's own map.
     fn build_expected_map(&self, node: usize) -> Vec<v1::FloatingIp> {
-        let rows = self.controller.ledger.tables().floating();
-
         let mut map = Vec::new();
         for (ordinal, pod) in &self.api.floating.pods {
             let item = v1::FloatingIp {
@@ -140,7 +138,6 @@ impl World {
             if pod.node == node {
                 map.push(v1::FloatingIp {
                     pod_uid: pod.uid.to_string(),
-                    revision: rows.get(&pod.uid).map_or(0, |row| row.changed),
                     ..item
                 });
             } else if pod.ip.is_some() {
