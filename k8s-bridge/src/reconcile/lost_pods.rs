@@ -2,12 +2,15 @@
 //! about their deletion, so that the ledger does not reallocate their addresses.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::lane::Lane;
 use holdfast_k8s_translate::Remains;
 use holdfast_statemachine::command::LosePod;
+use holdfast_statemachine::row::Holder;
+use holdfast_statemachine::rules;
 use holdfast_statemachine::{Action, Name};
 use tracing::{info, warn};
 
@@ -32,7 +35,15 @@ impl Reconciler {
             .recorded_uid(&key.object().filter(|_| key.kind == Kind::Pod)?)
             .filter(is_gone)
             .filter(|uid| !self.has_only_floating_ips(key, uid))?;
-        let Remains { node, grace } = self.objects.cache.pod_remains(key, &uid)?;
+        let Remains {
+            node,
+            grace,
+            has_ip,
+        } = self.objects.cache.pod_remains(key, &uid)?;
+        if !has_ip && self.has_only_attached_ips(key, &uid, node.as_ref()) {
+            return None;
+        }
+
         // The ledger treats an unknown Node as deleted, and may not know this one yet.
         let node = node.filter(|node| {
             let node = Key::cluster(Kind::Node, node.clone());
@@ -47,6 +58,23 @@ impl Reconciler {
             uid,
             node,
             grace,
+        })
+    }
+
+    /// Whether a Pod that has reported no IP can run with the ledger's only by an attachment. It was
+    /// not imported then, and a record of it would keep its successor waiting for nothing.
+    fn has_only_attached_ips(&self, key: &Key, uid: &Name, node: Option<&Name>) -> bool {
+        self.ledger.read(|ledger| {
+            let tables = ledger.tables();
+            let is_from_other_plugin = |address: &IpAddr| {
+                let holder = tables.grants().get(address).map(|grant| grant.holder);
+                matches!(holder, Some(Holder::Pod { pod, .. }) if pod.container_id.is_some())
+            };
+            let granted = ledger.granted_to_pod(&key.namespace, &key.name, uid);
+
+            rules::waits_for_lost_pods(tables.clock().rules)
+                && node.is_some_and(|node| tables.agents().contains_key(node))
+                && !granted.iter().any(is_from_other_plugin)
         })
     }
 

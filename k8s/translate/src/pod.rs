@@ -30,6 +30,8 @@ pub struct Remains {
     pub node: Option<Name>,
     /// The time that a ready kubelet may take to stop the Pod, in milliseconds.
     pub grace: Millis,
+    /// Whether its status may have named an IP.
+    pub has_ip: bool,
 }
 
 impl Remains {
@@ -37,6 +39,7 @@ impl Remains {
     pub const UNKNOWN: Remains = Remains {
         node: None,
         grace: 30_000 + KUBELET_MARGIN,
+        has_ip: true,
     };
 }
 
@@ -72,6 +75,7 @@ pub fn remains(object: &Object) -> Option<Remains> {
     Some(Remains {
         node: Some(node),
         grace,
+        has_ip: !pod.status.pod_ips.is_empty(),
     })
 }
 

@@ -34,7 +34,7 @@ pub const NEWEST: Rules = if cfg!(feature = "next-rules") { 8 } else { 7 };
 pub const FLOOR: Rules = 6;
 
 /// From cluster version 7 on, an Attach waits for a lost Pod as it does for an attachment: R19.4.
-pub(crate) fn waits_for_lost_pods(in_force: Rules) -> bool {
+pub fn waits_for_lost_pods(in_force: Rules) -> bool {
     in_force >= 7
 }
 

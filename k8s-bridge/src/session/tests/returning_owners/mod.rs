@@ -453,6 +453,13 @@ impl History {
 
         let mut cluster = transition.cluster;
         cluster.run_for(40).await;
+        // A Pod of the snapshot may run on an unknown Node, and its successor waits for that: R19.4.
+        if cluster
+            .ledger
+            .read(|ledger| !ledger.tables().lost().is_empty())
+        {
+            cluster.run_for(90).await;
+        }
         self.check_owners(&cluster, &had, &taken)?;
 
         // An IP is the owner's only if its next Pod gets it too. An Egress that waits for a taken
