@@ -18,6 +18,7 @@ use crate::command::{
 };
 use crate::floating::Float;
 use crate::object::Source;
+use crate::ports::PutPorts;
 use crate::session::{PutExclusions, PutSessions};
 use crate::set_aside::{AttachRetained, RetainPod, SetAside, SetAsideReason};
 use crate::settings::AllocationOrder;
@@ -145,6 +146,9 @@ pub enum Action {
     Confirm(Vec<(IpAddr, Revision)>),
     /// Gives a Pod its floating IPs, and records where it runs. Since cluster version 5.
     Float(Float),
+    /// Replaces the port certificates of egress IPs, since cluster version 7. Only a leader proposes
+    /// it.
+    PutPorts(PutPorts),
 }
 
 impl Action {
@@ -251,6 +255,7 @@ impl Action {
             | Action::PutSessions(_)
             | Action::PutWitnesses(_)
             | Action::PutExclusions(_)
+            | Action::PutPorts(_)
             | Action::Sweep(_)
             | Action::Adopt(_)
             | Action::RaiseRules(_) => String::new(),

@@ -15,6 +15,7 @@ use crate::keys::KeyBytes;
 use crate::layouts::Layouts;
 use crate::object::{ObjectId, PoolId, Source, StatefulSetId};
 use crate::packed::{Pack, PackedMap};
+use crate::ports::PortsRow;
 use crate::row::{
     AdoptionRow, AgentRow, AllocationOrder, AttachmentRow, Clock, ConfirmedRow, CoolingRow,
     DisplacedRow, EgressRest, EgressRow, EgressSpread, FloatingRow, GrantRow, IdentityRow, LostRow,
@@ -284,6 +285,8 @@ row_kinds! {
     33 Confirmed(IpAddr) confirmed: ConfirmedRow in PackedMap;
     /// The scheduled Pods with floating IPs, by UID, since cluster version 5.
     34 Floating(Name) floating: FloatingRow in BTreeMap;
+    /// The port certificates of egress IPs, since cluster version 7.
+    35 Ports(IpAddr) ports: PortsRow in BTreeMap;
 }
 
 impl Tables {

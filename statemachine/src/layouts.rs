@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 
 use crate::codec::{self, CodecError, Kind};
 use crate::command::Labels;
+use crate::ports::PortsRow;
 use crate::row::{
     AdoptionRow, AgentRow, AllocationOrder, AttachmentRow, Clock, ConfirmedRow, CoolingRow,
     DisplacedRow, EgressRest, EgressRow, EgressSpread, FloatingRow, GrantRow, IdentityRow, LostRow,
@@ -116,6 +117,7 @@ layouts! {
     DisplacedRow: 5;
     ConfirmedRow: 5;
     FloatingRow: 6, formerly 5 as FloatingRow1;
+    PortsRow: 7;
 }
 
 /// Version 1 of the layout of [`FloatingRow`], without the labels of the Namespace.

@@ -56,6 +56,7 @@ pub mod owner_kind;
 mod packed;
 mod pool_options;
 pub mod pool_spec;
+pub mod ports;
 pub mod remembered;
 pub mod row;
 pub mod rules;

@@ -12,6 +12,7 @@ pub use crate::command::PoolOptions;
 pub use crate::floating::FloatingRow;
 pub use crate::holder::{Holder, PodRef};
 pub use crate::object::{PoolId, PoolKind};
+pub use crate::ports::PortsRow;
 pub use crate::remembered::{ConfirmedRow, DisplacedRow, RememberedRow};
 pub use crate::session::{ExclusionRow, Liveness, Session};
 pub use crate::set_aside::{IdentityRow, SetAsideReason};

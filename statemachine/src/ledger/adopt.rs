@@ -134,9 +134,10 @@ impl Ledger {
             Action::Float(_) => ("a floating IP", placed),
             Action::Reserve(reserve) if reserve.id.is_floating() => ("a floating IP", placed),
             Action::Decline(_) => ("holdfast-announce", "antrea-agent allocates Pod IPs"),
-            Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => {
-                ("the Egress gateway", "antrea-agent hosts the egress IPs")
-            }
+            Action::PutSessions(_)
+            | Action::PutWitnesses(_)
+            | Action::PutExclusions(_)
+            | Action::PutPorts(_) => ("the Egress gateway", "antrea-agent hosts the egress IPs"),
             _ => return Ok(()),
         };
 
@@ -218,6 +219,8 @@ impl Ledger {
             .adoption()
             .is_some_and(|row| row.complete || !row.restored)
         {
+            self.void_port_certificates();
+
             let mode = self.mode();
             let stamp = self.emit(Event::AdoptionBegun { mode });
             self.put(

@@ -5,7 +5,7 @@
 //!
 //! - commands: `pools`, `reservations`, `release`, `grants`, `pods`, `lost`, `egresses`, `nodes`,
 //!   `settings`, `sweep`, `observe`, `adopt`, `agents`, `attachments`, `networks`, `sessions`,
-//!   `witnesses`, `exclusions`, `withheld`, `running`, `address_conflict`, `ipam_claims`,
+//!   `witnesses`, `exclusions`, `ports`, `withheld`, `running`, `address_conflict`, `ipam_claims`,
 //!   `set_aside`, `records`, `retained_pods`, `reported`, `floating`, `floating_plan`,
 //!   `floating_allocation`;
 //! - reconciliation: `work` applies what `plan` and `retention` decide, `waiting` retries pending
@@ -42,6 +42,7 @@ mod outcomes;
 mod plan;
 mod pods;
 mod pools;
+mod ports;
 mod preview;
 mod quarantine;
 mod records;
@@ -432,6 +433,7 @@ impl Ledger {
             Action::PutSessions(put) => self.put_sessions(put),
             Action::PutWitnesses(put) => self.put_witnesses(put),
             Action::PutExclusions(put) => self.put_exclusions(put),
+            Action::PutPorts(put) => self.put_ports(put),
             Action::Extended(Extended::Pool { put, exclude }) => {
                 self.put_extended_pool(source, put, exclude, &PoolOptions::default())
             }

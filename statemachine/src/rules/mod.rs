@@ -109,6 +109,7 @@ impl Action {
             #[cfg(feature = "next-rules")]
             Action::SetAsideFor(SetAsideReason::Remark, _) => ("Remark", 8),
             Action::SetAsideFor(SetAsideReason::Quarantine, _) => ("SetAside", 7),
+            Action::PutPorts(_) => ("PutPorts", 7),
             Action::SetAsideFor(..) => ("SetAside", 5),
             Action::Confirm(_) => ("Confirm", 5),
             Action::Float(_) => ("Float", 5),

@@ -12,6 +12,7 @@ use super::key::{ROWS, TRAIL, TRAIL_QUEUES, encode_key};
 use super::meta::{Extent, Meta};
 use super::snapshot_file::{self, SnapshotInfo};
 use super::trail::{self, Gap};
+use crate::ports::PortsRow;
 use crate::row::{AdoptionRow, Clock, PlacementRow, Stamp};
 use crate::{Key, Millis, Revision, Row, Tables};
 
@@ -131,6 +132,8 @@ pub fn restored_rows(tables: &Tables, revision: Revision) -> Vec<(Key, Row)> {
                 ..row
             })
         }
+        // R30.5
+        Row::Ports(_) => Row::Ports(PortsRow::default()),
         row => row,
     };
     let clock = Row::Clock(Clock {

@@ -423,6 +423,7 @@ fn changes_nothing_again(command: &Command) -> bool {
             | Action::PutSessions(_)
             | Action::PutWitnesses(_)
             | Action::PutExclusions(_)
+            | Action::PutPorts(_)
             | Action::Extended(_)
             | Action::Attach(_)
             | Action::AttachClaim(_)

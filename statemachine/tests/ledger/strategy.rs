@@ -37,7 +37,7 @@ pub use order::reuse_last;
 use attachments::{of_agent, sandboxes};
 use conflicts::conflicts;
 use loss::{lose_pod, loss};
-use sessions::{gateway, put_exclusions, put_sessions, put_witnesses};
+use sessions::{gateway, put_exclusions, put_ports, put_sessions, put_witnesses};
 use stories::{adoption, outage, rotation, succession};
 use tenants::{labels, release_retained, tenants};
 use zones::zones;
@@ -274,7 +274,7 @@ fn action() -> BoxedStrategy<Action> {
         4 => lose_pod(),
         4 => of_agent(),
         1 => put_sessions(),
-        1 => prop_oneof![put_exclusions(), put_witnesses()],
+        1 => prop_oneof![put_exclusions(), put_witnesses(), put_ports()],
         1 => node().prop_map(|node| Action::Fence(Fence { node })),
     ]
     .boxed()

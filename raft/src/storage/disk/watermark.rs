@@ -148,6 +148,7 @@ fn is_allowed_on_low_disk(action: &Action) -> bool {
             | Action::PutSessions(_)
             | Action::PutWitnesses(_)
             | Action::PutExclusions(_)
+            | Action::PutPorts(_)
             | Action::Extended(Extended::Node { .. })
             | Action::Decline(_)
             | Action::ReleaseSetAside(_)

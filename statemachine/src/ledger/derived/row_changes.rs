@@ -10,6 +10,7 @@ use crate::attachment::AttachmentId;
 use crate::floating::FloatingRow;
 use crate::holder::Holder;
 use crate::object::{PoolId, PoolKind, StatefulSetId};
+use crate::ports::PortsRow;
 use crate::row::{
     AdoptionRow, AgentRow, AllocationOrder, AttachmentRow, ConfirmedRow, CoolingRow, DisplacedRow,
     EgressItemRow, EgressRest, EgressRow, EgressSpread, GrantRow, IdentityRow, LostRow, NodeRow,
@@ -727,6 +728,11 @@ impl Derive for ExclusionRow {
 
 impl Derive for Witnesses {
     fn update_indexes(_: &mut Derived, _: &Tables, (): &(), _: Option<&Self>, _: Option<&Self>) {}
+}
+
+impl Derive for PortsRow {
+    fn update_indexes(_: &mut Derived, _: &Tables, _: &IpAddr, _: Option<&Self>, _: Option<&Self>) {
+    }
 }
 
 impl Derive for AdoptionRow {

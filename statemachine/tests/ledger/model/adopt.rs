@@ -7,6 +7,7 @@ use holdfast_statemachine::command::{
     Extended, Grant, Owner, PodOwner, PutEgress, Retention, StatefulSetId,
 };
 use holdfast_statemachine::outcome::Note;
+use holdfast_statemachine::ports::PortsRow;
 use holdfast_statemachine::row::{AdoptionRow, Holder, OrdinalRow, Policy, ReservationRow, Stamp};
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{
@@ -109,9 +110,10 @@ impl Model {
             Action::RetainPod(_) => Some("RetainPod"),
             Action::Withhold(_) => Some("Withhold"),
             Action::Decline(_) => Some("holdfast-announce"),
-            Action::PutSessions(_) | Action::PutWitnesses(_) | Action::PutExclusions(_) => {
-                Some("the Egress gateway")
-            }
+            Action::PutSessions(_)
+            | Action::PutWitnesses(_)
+            | Action::PutExclusions(_)
+            | Action::PutPorts(_) => Some("the Egress gateway"),
             _ => None,
         };
         match what {
@@ -137,6 +139,10 @@ impl Model {
                     .take_if(|row| row.complete || !row.restored)
                     .is_some()
                 {
+                    // R30.5
+                    self.ports
+                        .values_mut()
+                        .for_each(|row| *row = PortsRow::default());
                     self.begin(Mode::Standalone)?;
                     self.adoption.as_mut().expect("it was begun").restored = true;
                 }

@@ -21,6 +21,7 @@ mod outcome;
 mod placement;
 mod plan;
 mod pool;
+mod ports;
 mod reservation;
 mod returning;
 mod search;
@@ -39,6 +40,7 @@ use holdfast_statemachine::attachment::{AgentRow, AttachmentId, AttachmentRow};
 use holdfast_statemachine::command::{Extended, ObjectId, StatefulSetId};
 use holdfast_statemachine::floating::FloatingRow;
 use holdfast_statemachine::outcome::Note;
+use holdfast_statemachine::ports::PortsRow;
 use holdfast_statemachine::row::{
     AdoptionRow, AllocationOrder, Clock, ConfirmedRow, CoolingRow, DisplacedRow, EgressRest,
     EgressRow, EgressSpread, GrantRow, Holder, IdentityRow, LostRow, NodeAddresses, NodeRow,
@@ -86,6 +88,7 @@ pub struct Model {
     sessions: BTreeMap<Name, Session>,
     witnesses: Option<Witnesses>,
     exclusions: BTreeMap<Name, ExclusionRow>,
+    ports: BTreeMap<IpAddr, PortsRow>,
     pool_exclusions: BTreeMap<PoolId, PoolExclusions>,
     node_addresses: BTreeMap<Name, NodeAddresses>,
     running: BTreeMap<(StatefulSetId, u32), RunningRow>,
@@ -245,6 +248,11 @@ impl Machine for Model {
                 .iter()
                 .map(|(k, r)| (Key::Exclusion(k.clone()), Row::Exclusion(r.clone()))),
         );
+        rows.extend(
+            self.ports
+                .iter()
+                .map(|(k, r)| (Key::Ports(*k), Row::Ports(r.clone()))),
+        );
         rows.extend(self.pool_exclusions.iter().map(|(k, r)| {
             (
                 Key::PoolExclusions(k.clone()),
@@ -376,6 +384,7 @@ impl Model {
                 (Key::Liveness(()), Row::Liveness(row)) => model.liveness = Some(row),
                 (Key::Session(key), Row::Session(row)) => drop(model.sessions.insert(key, row)),
                 (Key::Witnesses(()), Row::Witnesses(row)) => model.witnesses = Some(row),
+                (Key::Ports(key), Row::Ports(row)) => drop(model.ports.insert(key, row)),
                 (Key::Exclusion(key), Row::Exclusion(row)) => {
                     drop(model.exclusions.insert(key, row));
                 }
@@ -522,6 +531,7 @@ impl Model {
             Action::PutSessions(put) => self.put_sessions(put),
             Action::PutWitnesses(put) => self.put_witnesses(put),
             Action::PutExclusions(put) => self.put_exclusions(put),
+            Action::PutPorts(put) => self.put_ports(put),
             Action::Extended(Extended::Pool { put, exclude }) => {
                 self.put_pool_excluding(source, put, exclude, &PoolOptions::default())
             }
@@ -552,6 +562,7 @@ impl Model {
         let (what, needs) = match action {
             Action::PutWitnesses(_) => ("PutWitnesses", 2),
             Action::PutExclusions(_) => ("PutExclusions", 2),
+            Action::PutPorts(_) => ("PutPorts", 7),
             Action::Extended(Extended::Pool { .. }) => ("PutPool with exclusions", 2),
             Action::Extended(Extended::Node { .. }) => ("PutNode with addresses", 2),
             Action::Extended(Extended::ZonalEgress(_)) => ("PutEgress with zones", 2),

@@ -99,6 +99,7 @@ pub fn cause(command: &Command) -> Cause {
         Action::PutSessions(_) => ("PutSessions", none),
         Action::PutWitnesses(_) => ("PutWitnesses", none),
         Action::PutExclusions(_) => ("PutExclusions", none),
+        Action::PutPorts(_) => ("PutPorts", none),
         Action::Sweep(_) => ("Sweep", none),
         Action::Observe(observe) => ("Observe", observe.pool.clone()),
         Action::Adopt(_) => ("Adopt", none),

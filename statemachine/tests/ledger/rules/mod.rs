@@ -19,6 +19,7 @@ mod operators;
 mod order;
 mod placement;
 mod pools;
+mod ports;
 mod readiness;
 mod release;
 mod reservations;

@@ -1,6 +1,7 @@
 //! Sessions, exclusions and witnesses that change while Nodes host addresses.
 
 use holdfast_statemachine::command::DeletePool;
+use holdfast_statemachine::ports::{PortsRow, PutPorts};
 use holdfast_statemachine::session::{Liveness, PutExclusions, SessionState};
 use holdfast_statemachine::witness::Witnesses;
 use holdfast_statemachine::{Action, Name};
@@ -60,6 +61,17 @@ pub fn put_witnesses() -> BoxedStrategy<Action> {
         .prop_map(|(generation, nodes)| witness_set(generation, &nodes));
     (1..3_u64, vec(set, 0..3))
         .prop_map(|(cluster, sets)| Action::PutWitnesses(Witnesses { cluster, sets }))
+        .boxed()
+}
+
+pub fn put_ports() -> BoxedStrategy<Action> {
+    let row = (0..3_u16).prop_map(|block| PortsRow {
+        clean: vec![(0, block)],
+        certified: vec![(7, block)],
+    });
+    let address = (1..4_u8).prop_map(|last| [192, 0, 2, last].into());
+    vec((address, option::of(row)), 0..4)
+        .prop_map(|ips| Action::PutPorts(PutPorts { ips }))
         .boxed()
 }
 

@@ -23,6 +23,7 @@ use holdfast_statemachine::floating::{Float, FloatingRow};
 use holdfast_statemachine::outcome::{
     Granted, Ineligible, Move, Need, Note, Outcome, PoolRoom, Rejection, Waiting,
 };
+use holdfast_statemachine::ports::{PortsRow, PutPorts};
 use holdfast_statemachine::row::{
     AdoptionRow, AllocationOrder, BoundPod, Clock, ConfirmedRow, CoolingRow, CreationKey,
     DisplacedRow, EgressItemRow, EgressRest, EgressRow, EgressSpread, GrantRow, Holder, LostPod,
@@ -58,14 +59,16 @@ variants!(KEYS, Key: Key::Clock(..), Key::Settings(..), Key::Pool(..), Key::Pool
     Key::Attachment(..), Key::Liveness(..), Key::Session(..), Key::Witnesses(..), Key::Exclusion(..),
     Key::PoolExclusions(..), Key::NodeAddresses(..), Key::Running(..), Key::EgressSpread(..), Key::Identity(..),
     Key::NamedAddresses(..),
-    Key::DefaultOrder(..), Key::PoolOptions(..), Key::Reason(..), Key::Remembered(..), Key::Displaced(..), Key::Confirmed(..), Key::Floating(..));
+    Key::DefaultOrder(..), Key::PoolOptions(..), Key::Reason(..), Key::Remembered(..), Key::Displaced(..), Key::Confirmed(..), Key::Floating(..),
+    Key::Ports(..));
 variants!(ROWS, Row: Row::Clock(..), Row::Settings(..), Row::Pool(..), Row::PoolUse(..), Row::Retired(..),
     Row::Grant(..), Row::Cooling(..), Row::Reservation(..), Row::Ordinal(..), Row::Egress(..), Row::EgressRest(..),
     Row::Placement(..), Row::Node(..), Row::Adoption(..), Row::PoolWork(..), Row::Lost(..), Row::Agent(..),
     Row::Attachment(..), Row::Liveness(..), Row::Session(..), Row::Witnesses(..), Row::Exclusion(..),
     Row::PoolExclusions(..), Row::NodeAddresses(..), Row::Running(..), Row::EgressSpread(..), Row::Identity(..),
     Row::NamedAddresses(..),
-    Row::DefaultOrder(..), Row::PoolOptions(..), Row::Reason(..), Row::Remembered(..), Row::Displaced(..), Row::Confirmed(..), Row::Floating(..));
+    Row::DefaultOrder(..), Row::PoolOptions(..), Row::Reason(..), Row::Remembered(..), Row::Displaced(..), Row::Confirmed(..), Row::Floating(..),
+    Row::Ports(..));
 variants!(HOLDERS, Holder: Holder::Ordinal { .. }, Holder::Named { .. }, Holder::Pod { .. }, Holder::Egress { .. },
     Holder::Observed { .. });
 variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::Reserve(..),
@@ -77,7 +80,7 @@ variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::
     Action::PutSessions(..), Action::PutWitnesses(..), Action::PutExclusions(..),
     Action::Extended(..), Action::Decline(..), Action::AttachClaim(..), Action::SetAside(..),
     Action::ReleaseSetAside(..), Action::AttachRetained(..), Action::RetainPod(..), Action::Withhold(..),
-    Action::PutAllocationOrder(..), Action::SetAsideFor(..), Action::Confirm(..), Action::Float(..));
+    Action::PutAllocationOrder(..), Action::SetAsideFor(..), Action::Confirm(..), Action::Float(..), Action::PutPorts(..));
 variants!(EVENTS, Event: Event::Put(..), Event::Deleted(..), Event::Waits { .. }, Event::Met { .. },
     Event::Granted { .. }, Event::Transferred { .. }, Event::Released { .. }, Event::Bound { .. },
     Event::Unbound { .. }, Event::Retained { .. }, Event::Cooled { .. }, Event::Placed { .. },
@@ -346,6 +349,7 @@ pub fn keys() -> Vec<Key> {
         Key::Displaced(StatefulSetId::for_claim("shop", "vm")),
         Key::Confirmed(v4()),
         Key::Floating(n("uid")),
+        Key::Ports(v4()),
     ]
 }
 
@@ -622,6 +626,7 @@ pub fn rows() -> Vec<Row> {
         Row::Displaced(DisplacedRow::new(7)),
         Row::Confirmed(ConfirmedRow::default()),
         Row::Floating(floating_row()),
+        Row::Ports(ports_row()),
     ]
 }
 
@@ -763,6 +768,9 @@ pub fn actions() -> Vec<Action> {
         Action::SetAsideFor(SetAsideReason::Record, vec![set_aside()]),
         Action::Confirm(vec![(v4(), 7)]),
         Action::Float(float()),
+        Action::PutPorts(PutPorts {
+            ips: vec![(v4(), Some(ports_row()))],
+        }),
         Action::Adopt(Adopt::Reopen),
         Action::pool_with_options(put_pool(set_aside().pool), Vec::new(), pool_options()),
     ]);
@@ -1439,6 +1447,13 @@ pub fn rejections() -> Vec<Rejection> {
         },
     ]);
     rejections
+}
+
+fn ports_row() -> PortsRow {
+    PortsRow {
+        clean: vec![(512, 4_096)],
+        certified: vec![(0x0123_4567_89ab_cdef, 16)],
+    }
 }
 
 fn float() -> Float {
