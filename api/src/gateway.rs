@@ -1,9 +1,8 @@
-//! Gateway computations that the leader and the agents share: port blocks, hand-overs, route
-//! digests and witness keys.
+//! Gateway computations that the leader and the agents share: hand-overs, route digests and witness
+//! keys.
 
 use std::fmt;
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use prost::Message;
@@ -28,12 +27,6 @@ pub fn parse_first_boot(boot: &str) -> &str {
     boot.split_once('.').map_or(boot, |(first, _)| first)
 }
 
-/// The source ports are split into at most 2^11 blocks.
-pub const PORT_DEPTH_MAX: u32 = 11;
-/// The upper half of the ports, which belongs to no Pod. TCP uses all of it. For UDP, an Egress Node
-/// uses one half of it.
-pub const SHARED_BLOCK: u32 = 3;
-
 const TCP: u32 = 6;
 
 /// The most connections that one message hands over.
@@ -54,13 +47,13 @@ pub fn is_live(connection: &v1::TrackedConnection) -> bool {
     connection.protocol != TCP || (1..=5).contains(&connection.tcp_state)
 }
 
-/// Whether a port belongs to a block.
-pub fn is_in_block(port: u16, block: u32) -> bool {
-    SourcePorts::of(block).is_some_and(|ports| ports.range_with(port).is_some())
+/// Marks a hand-over as lacking some UDP flows, so that the next Node listens.
+pub fn mark_incomplete(hand_over: &mut v1::HandOver) {
+    hand_over.listening_ms = None;
 }
 
 /// Shortens the hand-overs until all fit into `limit`: closed connections go first, and then those
-/// of the busiest IPs. One that loses a UDP flow on a shared port is marked as incomplete.
+/// of the busiest IPs. One that loses a UDP flow is marked as incomplete.
 /// Returns how many each has lost.
 ///
 /// Each hand-over must have its live connections first.
@@ -79,18 +72,12 @@ pub fn limit_hand_overs(hand_overs: &mut [v1::HandOver], limit: usize) -> Vec<us
     let kept_live = share_room(&live, &mut room);
     let kept_closed = share_room(&closed, &mut room);
 
-    let is_needed = |it: &v1::TrackedConnection| {
-        it.protocol != TCP
-            && it
-                .source_port
-                .try_into()
-                .is_ok_and(|port| is_in_block(port, SHARED_BLOCK))
-    };
     let cut = |(index, hand_over): (usize, &mut v1::HandOver)| {
         let lost = hand_over
             .connections
             .split_off(kept_live[index] + kept_closed[index]);
-        if lost.iter().any(is_needed) {
+        if lost.iter().any(|connection| connection.protocol != TCP) {
+            mark_incomplete(hand_over);
             hand_over.shared_block = Some(0);
         }
         lost.len()
@@ -121,41 +108,6 @@ pub fn digest_mapping(address: IpAddr, pod_ip: IpAddr, pod_uid: &str) -> u64 {
     xxhash_rust::xxh3::xxh3_64(format!("{address} {pod_ip} {pod_uid}").as_bytes())
 }
 
-/// The source ports that a Pod may use.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SourcePorts {
-    /// For connections from a port below 1024, which servers such as NFS require. The smallest
-    /// blocks may have none.
-    pub privileged: RangeInclusive<u16>,
-    /// For connections from any other port.
-    pub unprivileged: RangeInclusive<u16>,
-}
-
-impl SourcePorts {
-    /// The ports of a `PodRoute.port_block`. `None` if the Pod keeps its own ports.
-    pub fn of(block: u32) -> Option<SourcePorts> {
-        let depth = block
-            .checked_ilog2()
-            .filter(|depth| *depth <= PORT_DEPTH_MAX)?;
-        let part = |first: u32, count: u32| {
-            let [start, end] = [0, 1]
-                .map(|next| (first + (((block - (1 << depth) + next) * count) >> depth)).max(1));
-            Some(u16::try_from(start).ok()?..=u16::try_from(end - 1).ok()?)
-        };
-        Some(SourcePorts {
-            privileged: part(0, 1024)?,
-            unprivileged: part(1024, 64_512)?,
-        })
-    }
-
-    /// The range that has this port.
-    pub fn range_with(&self, port: u16) -> Option<&RangeInclusive<u16>> {
-        [&self.privileged, &self.unprivileged]
-            .into_iter()
-            .find(|range| range.contains(&port))
-    }
-}
-
 /// A key for one Node. A witness's key is derived from that of its set, and the key of a pair from
 /// the witness's.
 pub fn derive_key(parent: &[u8], node: &str) -> Vec<u8> {
@@ -177,22 +129,6 @@ impl fmt::Debug for v1::bgp_config::Peer {
 }
 
 #[test]
-fn the_blocks_of_one_depth_divide_the_ports() {
-    for depth in 0..=PORT_DEPTH_MAX {
-        let blocks = (1 << depth..2 << depth).filter_map(SourcePorts::of);
-        assert!(
-            blocks
-                .clone()
-                .flat_map(|it| it.unprivileged)
-                .eq(1024..=u16::MAX),
-            "{depth}"
-        );
-        assert!(blocks.flat_map(|it| it.privileged).eq(1..1024), "{depth}");
-    }
-    assert_eq!([0, 2 << PORT_DEPTH_MAX].map(SourcePorts::of), [None, None]);
-}
-
-#[test]
 fn a_busy_ip_does_not_crowd_out_the_connections_of_another() {
     let connection = |tcp_state| v1::TrackedConnection {
         protocol: if tcp_state == 0 { 17 } else { TCP },
@@ -202,24 +138,24 @@ fn a_busy_ip_does_not_crowd_out_the_connections_of_another() {
     };
     let of_size = |(live, closed)| v1::HandOver {
         connections: [vec![connection(0); live], vec![connection(7); closed]].concat(),
-        shared_block: Some(6),
+        listening_ms: Some(6),
         ..Default::default()
     };
     let mut hand_overs = [(500, 0), (10, 900), (60, 0)].map(of_size);
 
     assert_eq!(limit_hand_overs(&mut hand_overs, 600), [0, 870, 0]);
-    assert!(hand_overs.iter().all(|it| it.shared_block() == 6));
+    assert!(hand_overs.iter().all(|it| it.listening_ms == Some(6)));
     assert_eq!(limit_hand_overs(&mut hand_overs, 150), [420, 30, 0]);
     assert_eq!(
-        hand_overs.map(|it| (it.connections.len(), it.shared_block())),
-        [(80, 0), (10, 6), (60, 6)]
+        hand_overs.map(|it| (it.connections.len(), it.listening_ms)),
+        [(80, None), (10, Some(6)), (60, Some(6))]
     );
 
-    // Lost TCP connections do not cost the UDP flows their ports.
+    // Lost TCP connections do not make the next Node listen.
     let mut mixed = [of_size((1, 0))];
     mixed[0].connections.push(connection(3));
     assert_eq!(limit_hand_overs(&mut mixed, 1), [1]);
-    assert_eq!(mixed[0].shared_block(), 6);
+    assert_eq!(mixed[0].listening_ms, Some(6));
 }
 
 #[test]

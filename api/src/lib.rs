@@ -20,6 +20,7 @@ mod floating;
 pub mod gateway;
 pub mod host;
 pub mod pace;
+pub mod ports;
 pub mod sandbox;
 mod session;
 mod timestamp;

@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use holdfast_k8s_objects::steering::Balance;
 use holdfast_statemachine::Name;
 
+use crate::certificates::{Certificates, PodName};
 use crate::ports::PortBlocks;
 
 /// The available egress IPs of each Egress, in order.
@@ -25,8 +26,10 @@ pub struct Exit {
     pub is_hosted: bool,
     /// Whether that Node cannot host it. It is then available only if its whole family has failed.
     pub has_failed: bool,
-    /// The ports for connections beyond a Pod's block. With 0, the Egress keeps its source ports.
-    pub shared_block: u32,
+    /// The epoch of its placement.
+    pub epoch: u64,
+    /// Whether the Egress keeps its Pods' source ports.
+    pub keeps_ports: bool,
 }
 
 #[derive(Default)]
@@ -40,6 +43,7 @@ pub struct Balancer {
     pub port_preserving_nodes: HashSet<Name>,
     /// The Pods of each egress IP. Static Egresses that share an IP thus share its ports.
     users: HashMap<IpAddr, Users>,
+    pub certificates: Certificates,
 }
 
 #[derive(Default)]
@@ -112,20 +116,42 @@ impl Balancer {
 
     /// Adds a Pod to an egress IP, with its previous port block if that is free. Returns the Pod
     /// whose block was halved to make room.
-    pub fn add_pod(&mut self, source: IpAddr, pod: IpAddr, previous_block: u32) -> Option<IpAddr> {
+    pub fn add_pod(
+        &mut self,
+        source: IpAddr,
+        pod: IpAddr,
+        name: PodName,
+        previous_block: u32,
+    ) -> Option<IpAddr> {
         let Users { count, blocks } = self.users.entry(source).or_default();
         *count += 1;
         if blocks.claim_block(pod, previous_block) {
-            None
-        } else {
-            blocks.allocate_block(pod)
+            self.certificates.add_pod(source, pod, name, previous_block);
+            return None;
         }
+
+        let halved = blocks.allocate_block(pod, |block| self.certificates.is_clean(source, block));
+        if let Some(other) = halved
+            && let Some(member) = self.certificates.find_member(source, other)
+        {
+            let half = blocks.block_of(other).unwrap_or(0);
+            member.pod.log_ports(source, "all", half);
+            self.certificates.halve_block(source, other, half);
+        }
+
+        let block = blocks.block_of(pod).unwrap_or(0);
+        name.log_ports(source, "all", block);
+        self.certificates.add_pod(source, pod, name, block);
+        halved
     }
 
     pub fn remove_pod(&mut self, source: IpAddr, pod: IpAddr) {
         if let Some(users) = self.users.get_mut(&source) {
             users.count -= 1;
             users.blocks.release_block(pod);
+        }
+        if let Some(member) = self.certificates.remove_pod(source, pod) {
+            member.pod.log_ports(source, "all", 0);
         }
     }
 

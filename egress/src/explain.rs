@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
 
-use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
+use holdfast_api::ports::{SHARED_BLOCK, SourcePorts};
 use holdfast_api::v1;
 use holdfast_bridge::gateway::Cluster;
 use holdfast_k8s_objects::steering::Balance;
@@ -164,6 +164,7 @@ impl Explainer<'_> {
             realised,
             port_block,
             shared_block,
+            certificate: None,
         };
         let routes = match destination {
             Some(to) => vec![longest_match(by_destination, to).unwrap_or(default)],

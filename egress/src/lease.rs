@@ -58,7 +58,7 @@ fn is_release_overdue(
     })
 }
 
-/// Whether two reports differ in their IPs, or in the epoch, state or shared ports of one.
+/// Whether two reports differ in their IPs, or in the epoch or state of one.
 fn has_hosting_changed(before: &Carried, now: &Carried) -> bool {
     let summarize = |(address, hosted): (&IpAddr, &v1::CarriedAddress)| {
         (
@@ -66,7 +66,6 @@ fn has_hosting_changed(before: &Carried, now: &Carried) -> bool {
             hosted.epoch,
             hosted.realised,
             hosted.obstacle.clone(),
-            hosted.kept_shared_block,
         )
     };
     before.iter().map(summarize).ne(now.iter().map(summarize))

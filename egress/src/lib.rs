@@ -23,11 +23,12 @@
 //! | `readiness` | the proof that a floating IP works, on which its Pod's readiness gate opens |
 //! | `sandboxes` | the Pods that each agent has found on its Node, and those that wait there |
 //! | `topology` | topology distribution to Nodes |
+//! | `certificates` | the UDP source ports that are safe after a failover |
 //! | `ports`, `balancer` | the source ports and the egress IP of each Pod |
 //! | `routed_pod`, `routes` | the route of each Pod, and its distribution to Nodes |
 //! | `traffic` | where the connections of an egress IP stop |
 //! | `messages` | the engines' inputs and outputs |
-//! | `status`, `explain` | the state of each IP, and the egress path of one Pod |
+//! | `status`, `explain`, `explain_port` | the state of each IP, the egress path of one Pod, and the Pod of one port |
 //! | `bgp` | the configuration and the sessions of the agents' BGP speakers |
 //! | `coordinator`, `renewer` | the engines: assignment and failure detection, and lease renewal |
 //! | `lag_monitor`, `gateway` | the lag of the agents' streams, and the state that outlives a term |
@@ -40,11 +41,13 @@
 
 mod balancer;
 mod bgp;
+mod certificates;
 #[doc(hidden)]
 mod coordinator;
 mod damping;
 mod exclusions;
 mod explain;
+mod explain_port;
 mod failed_ips;
 mod floating_map;
 mod gateway;

@@ -104,6 +104,7 @@ pub enum Rows {
     Sessions,
     Witnesses,
     Exclusions,
+    Ports,
 }
 
 /// The outcome of a proposal.

@@ -5,14 +5,17 @@
 //! 2. The holder closes its fence, and reports the connections. It keeps them too, in case this
 //!    leader fails.
 //! 3. The next Node gets them with the IP, and again on each new stream.
-//! 4. It reports that it hosts the IP, and whether its import was complete. That ends the move.
+//! 4. It reports that it hosts the IP. That ends the move.
+//!
+//! A hand-over that the next Node may have had before is incomplete, because that Node may have
+//! opened flows since, and lost them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::gateway::{
-    HAND_OVER_LIFETIME, HAND_OVER_MAX, SMALL_HAND_OVER_MAX, limit_hand_overs,
+    HAND_OVER_LIFETIME, HAND_OVER_MAX, SMALL_HAND_OVER_MAX, limit_hand_overs, mark_incomplete,
 };
 use holdfast_api::v1;
 use holdfast_statemachine::Name;
@@ -172,14 +175,21 @@ impl Moves {
 
     /// Takes the connections of an IP that the reporting Node may still hold, or has released under
     /// the previous leader.
-    pub fn receive(&mut self, node: &Name, address: IpAddr, message: v1::HandOver, now: Instant) {
+    pub fn receive(
+        &mut self,
+        node: &Name,
+        address: IpAddr,
+        mut message: v1::HandOver,
+        now: Instant,
+    ) {
         // They count only for the placement that the previous leader has named.
-        if message.epoch != 0 {
+        if message.epoch != 0 && !self.by_ip.contains_key(&address) {
+            mark_incomplete(&mut message);
             let continued = Move {
                 may_be_assigned: true,
                 ..Move::new(node.clone(), message.epoch, now)
             };
-            self.by_ip.entry(address).or_insert(continued);
+            self.by_ip.insert(address, continued);
         }
 
         match self
@@ -261,6 +271,7 @@ impl Moves {
                     lost[0],
                     "too many to send again",
                 );
+                mark_incomplete(&mut sent.message);
                 sent.is_sent = false;
             }
         }

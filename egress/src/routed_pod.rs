@@ -4,11 +4,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use holdfast_api::ports::SHARED_UDP_BLOCK;
 use holdfast_api::v1;
 use holdfast_k8s_selection::PodAddress;
 use holdfast_statemachine::Name;
 
 use crate::balancer::{Balancer, Exit};
+use crate::certificates::PodName;
 
 pub struct RoutedPod {
     pub selection: PodAddress,
@@ -64,6 +66,14 @@ impl RoutedPod {
         }
     }
 
+    pub fn name(&self) -> PodName {
+        let name = self.selection.name.as_ref();
+        PodName {
+            uid: self.selection.uid.clone(),
+            name: name.map(|(namespace, name)| format!("{namespace}/{name}")),
+        }
+    }
+
     pub fn record_programmed(&mut self) {
         self.programmed = self
             .paths
@@ -89,11 +99,13 @@ impl RoutedPod {
             .chain([&self.selection.node])
     }
 
-    /// The traffic for an exit that `is_open` refuses is dropped.
+    /// The traffic for an exit that `is_open` refuses is dropped. The route has the certificates
+    /// that its `receiver` needs.
     pub fn to_route(
         &self,
         address: IpAddr,
         balancer: &Balancer,
+        receiver: Option<&Name>,
         is_open: impl Fn(&Exit) -> bool,
     ) -> v1::PodRoute {
         let way = |egress: Option<&Name>| {
@@ -104,13 +116,22 @@ impl RoutedPod {
                 way.source = exit.address.to_string();
                 way.egress_node = exit.node.to_string();
                 way.realised = exit.is_hosted;
-                if exit.shared_block != 0
+                if !exit.keeps_ports
                     && !balancer
                         .port_preserving_nodes
                         .contains(&self.selection.node)
                 {
                     way.port_block = balancer.port_block(exit.address, address);
-                    way.shared_block = exit.shared_block;
+                    way.shared_block = SHARED_UDP_BLOCK;
+
+                    let granted = balancer.certificates.find_granted(exit.address, address);
+                    way.certificate =
+                        granted
+                            .filter(|_| receiver == Some(&exit.node))
+                            .map(|block| v1::PortCertificate {
+                                block,
+                                epoch: exit.epoch,
+                            });
                 }
             }
             way
@@ -131,6 +152,7 @@ impl RoutedPod {
             realised,
             port_block,
             shared_block,
+            certificate,
             ..
         } = way(self.selection.egress.as_ref());
 
@@ -145,6 +167,7 @@ impl RoutedPod {
             egress,
             port_block,
             shared_block,
+            certificate,
             by_destination: by_destination.collect(),
             sandbox: self.selection.sandbox.to_string(),
             lacks_sandbox: self.selection.lacks_sandbox,

@@ -14,6 +14,7 @@ use holdfast_statemachine::Name;
 
 use crate::balancer::{Balancer, Demand};
 pub use crate::balancer::{Exit, Sources};
+use crate::certificates::{Certificates, Changes};
 use crate::placements::Placements;
 use crate::routed_pod::{PodPath, RoutedPod, parse_selection, parse_sources};
 
@@ -38,6 +39,8 @@ pub struct Routes {
     /// For each of those, the order that has completed them.
     lists_sent: HashMap<Name, u64>,
     changed_nodes: BTreeSet<Name>,
+    /// The Egress Nodes whose next routes come with `NodeOrder.ports_serial`.
+    stale_serials: HashSet<Name>,
     /// For each Node that acknowledges orders, the unacknowledged Pods with their order numbers.
     unapplied: HashMap<Name, BTreeMap<IpAddr, u64>>,
     /// The Nodes that have applied no order of their stream, and so perhaps not the routes of their
@@ -97,7 +100,10 @@ impl Routes {
             .as_ref()
             .filter(|it| pod.as_ref().is_none_or(|pod| pod.uid != it.selection.uid))
         {
-            self.record_leftovers(address, &ended.to_route(address, &self.balancer, |_| true));
+            self.record_leftovers(
+                address,
+                &ended.to_route(address, &self.balancer, None, |_| true),
+            );
         }
 
         let now = pod.map(|pod| RoutedPod::new(pod, before.as_ref()));
@@ -107,6 +113,21 @@ impl Routes {
             self.balancer.remove_pod(*source, address);
         }
         if let Some(now) = now {
+            let is_successor = before.is_some_and(|it| it.selection.uid != now.selection.uid);
+            for source in had.intersection(&has) {
+                if is_successor {
+                    self.balancer.remove_pod(*source, address);
+                    let halved = self.balancer.add_pod(*source, address, now.name(), 0);
+                    halved
+                        .into_iter()
+                        .for_each(|other| self.update_indexes(other, true));
+                } else {
+                    self.balancer
+                        .certificates
+                        .rename_pod(*source, address, now.name());
+                }
+            }
+
             self.dirty_pods
                 .extend((!now.paths.is_empty()).then_some(address));
             self.pods.insert(address, now);
@@ -350,12 +371,36 @@ impl Routes {
         if self.is_listed {
             self.previous_sources = HashMap::new();
         }
+
+        let Changes { routes, hosts } = self.balancer.certificates.review();
+        for (pod, host) in routes {
+            if let Some(unsent) = self.unsent.get_mut(&host) {
+                unsent.insert(pod);
+                self.changed_nodes.insert(host);
+            }
+        }
+        self.changed_nodes.extend(hosts.iter().cloned());
+        self.stale_serials.extend(hosts);
+    }
+
+    pub fn certificates(&self) -> &Certificates {
+        &self.balancer.certificates
+    }
+
+    pub fn certificates_mut(&mut self) -> &mut Certificates {
+        &mut self.balancer.certificates
+    }
+
+    /// Whether any agent preserves all source ports.
+    pub fn has_port_preserving_node(&self) -> bool {
+        !self.balancer.port_preserving_nodes.is_empty()
     }
 
     fn restore_sources(&mut self, address: IpAddr) {
         let Some(pod) = self.pods.get_mut(&address) else {
             return;
         };
+        let name = pod.name();
         let mut sources = pod.source_ips();
         let mut halved = Vec::new();
         for path in pod.paths.iter_mut().filter(|it| it.source.is_none()) {
@@ -367,7 +412,7 @@ impl Routes {
             };
             path.source = Some(source);
             if sources.insert(source) {
-                halved.extend(self.balancer.add_pod(source, address, block));
+                halved.extend(self.balancer.add_pod(source, address, name.clone(), block));
             }
         }
         for other in halved {
@@ -394,6 +439,7 @@ impl Routes {
         };
         let had = pod.source_ips();
         let has = next.source_ips();
+        let name = next.name();
         self.update_indexes(address, false);
         self.pods.insert(address, next);
         self.update_indexes(address, true);
@@ -401,7 +447,7 @@ impl Routes {
             self.balancer.remove_pod(*source, address);
         }
         for source in has.difference(&had) {
-            if let Some(halved) = self.balancer.add_pod(*source, address, 0) {
+            if let Some(halved) = self.balancer.add_pod(*source, address, name.clone(), 0) {
                 self.update_indexes(halved, true);
             }
         }
@@ -445,12 +491,7 @@ impl Routes {
 
     /// `NAMESPACE/NAME` of the Pod with this IP.
     pub fn pod_name(&self, address: IpAddr) -> Option<String> {
-        self.pods
-            .get(&address)?
-            .selection
-            .name
-            .as_ref()
-            .map(|(namespace, name)| format!("{namespace}/{name}"))
+        self.pods.get(&address)?.name().name
     }
 
     /// Records whether a Node's agent preserves source ports. If so, the Egress Nodes must preserve
@@ -620,6 +661,7 @@ impl Routes {
 
     pub fn has_unsent(&self, node: &Name) -> bool {
         self.unsent.get(node).is_none_or(|pods| !pods.is_empty())
+            || self.stale_serials.contains(node)
     }
 
     /// Adds the Node's unsent routes to an order.
@@ -638,6 +680,10 @@ impl Routes {
         if is_complete {
             self.lists_sent.insert(node.clone(), order.number);
         }
+        // Until the list, a Node may have routes of which this leader knows nothing.
+        if (self.stale_serials.remove(node) || is_complete) && self.is_listed {
+            order.ports_serial = self.balancer.certificates.serial();
+        }
 
         let mut unchanged = Vec::new();
         for address in addresses {
@@ -646,7 +692,7 @@ impl Routes {
                 .get(&address)
                 .filter(|pod| pod.nodes().any(|it| it == node));
             let is_open = |exit: &Exit| exit.node == *node || !self.has_leftover(address, exit);
-            let route = pod.map(|pod| pod.to_route(address, &self.balancer, is_open));
+            let route = pod.map(|pod| pod.to_route(address, &self.balancer, Some(node), is_open));
             let is_unchanged =
                 digests
                     .as_mut()
@@ -680,7 +726,7 @@ impl Routes {
         Some(
             self.pods
                 .get(&address)?
-                .to_route(address, &self.balancer, |_| true),
+                .to_route(address, &self.balancer, None, |_| true),
         )
     }
 

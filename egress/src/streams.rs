@@ -1,6 +1,6 @@
 //! Messages between the gRPC service and the leader's event loop.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use holdfast_api::v1;
 use holdfast_k8s_selection::PodSelection;
@@ -38,5 +38,9 @@ pub enum Event {
         pod: PodSelection,
         destination: Option<IpAddr>,
         answer: oneshot::Sender<Option<v1::PodEgress>>,
+    },
+    ExplainPort {
+        source: SocketAddr,
+        answer: oneshot::Sender<Option<v1::ExplainPortResponse>>,
     },
 }

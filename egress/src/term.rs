@@ -180,6 +180,11 @@ impl Term {
                 } => Request::Query(Box::new(move |coordinator| {
                     drop(answer.send(coordinator.explain_pod(&pod, destination, Instant::now())));
                 })),
+                Event::ExplainPort { source, answer } => {
+                    Request::Query(Box::new(move |coordinator| {
+                        drop(answer.send(coordinator.explain_port(source)));
+                    }))
+                }
             };
             requests.send(request).await.ok()?;
             if !can_wait {

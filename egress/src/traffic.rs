@@ -23,6 +23,8 @@ const REPORT_DELAY_MAX: Duration = Duration::from_secs(7);
 const AGE_MARGIN_SECONDS: u64 = 4;
 /// The most Nodes without an agent whose Pods are looked up.
 const AGENTLESS_MAX: usize = 64;
+/// The most Pods without UDP ports that a condition names.
+const WAITING_NAMED_MAX: usize = 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fault {
@@ -207,6 +209,10 @@ impl Traffic {
             }
         }
 
+        for (address, host, pods) in routes.certificates().list_waiting() {
+            let fault = describe_waiting(address, host, &pods, routes);
+            faults.entry(address).or_default().insert(fault);
+        }
         for (address, fault) in self.list_floating_faults() {
             if hosts.get(&address) == Some(&&fault.node) {
                 faults.entry(address).or_default().insert(fault);
@@ -454,6 +460,26 @@ fn find_missing_rules<'a>(
         }
     }
     faults
+}
+
+fn describe_waiting(address: IpAddr, host: &Name, pods: &[IpAddr], routes: &Routes) -> Fault {
+    let name = |pod: &IpAddr| routes.pod_name(*pod).unwrap_or_else(|| pod.to_string());
+    let mut names: Vec<String> = pods.iter().take(WAITING_NAMED_MAX).map(name).collect();
+    if pods.len() > names.len() {
+        names.push(format!("{} more", pods.len() - names.len()));
+    }
+
+    let message = format!(
+        "these Pods can open no UDP flow from {address} for at most two minutes, until Node {host} has heard which \
+         ports servers still send to: {}",
+        names.join(", ")
+    );
+    Fault {
+        kind: TrafficFault::AwaitingPorts,
+        message,
+        node: host.clone(),
+        pod_node: None,
+    }
 }
 
 fn describe_exhaustion(

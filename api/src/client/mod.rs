@@ -591,6 +591,8 @@ calls! {
     describe(DescribeRequest) -> DescribeResponse, gateway, Read;
     /// Explains which source IP a Pod's outbound traffic gets, and why.
     explain_pod(ExplainPodRequest) -> ExplainPodResponse, gateway, Read;
+    /// Names the Pods that may use a source port of an egress IP or a floating IP.
+    explain_port(ExplainPortRequest) -> ExplainPortResponse, gateway, Read;
 }
 
 /// Collects a stream. A stream without a message is an error.

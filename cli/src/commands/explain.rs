@@ -12,7 +12,7 @@ use super::names::{Namespaced, parse_address, parse_object_name, qualify_name, r
 use super::output::{self, Items, Json, ToJson};
 use super::queries::fetch_explanations;
 use super::table::Table;
-use super::{floating, gateway, list_view, pod_egress};
+use super::{floating, gateway, list_view, pod_egress, source_port};
 use crate::failure::Failure;
 
 /// The kind of a Pod in the gRPC API.
@@ -371,6 +371,12 @@ pub async fn run(arguments: &ClientArguments, args: ExplainArgs) -> Result<(), F
             return Err(Failure::Usage(format!(
                 "--to {to} is not allowed with the kind {word:?}: only with pod"
             )));
+        }
+
+        if ["", "Address"].contains(&kind)
+            && let Some(source) = source_port::parse_source(what)
+        {
+            return source_port::fetch_and_print(arguments, source?).await;
         }
 
         // As in kubectl, the namespace is ignored for cluster-scoped kinds.

@@ -42,6 +42,7 @@ mod restore;
 mod set_aside;
 mod settings;
 mod snapshot;
+mod source_port;
 mod status;
 mod table;
 mod watch;
@@ -220,6 +221,9 @@ Examples:
     /// `egress`. A Pod name without a namespace means the only such Pod in the ledger or, if the
     /// ledger has nothing of that name, the Pod in `default`.
     ///
+    /// IP:PORT, as in a firewall's log, names the Pod that has this source port of an egress IP or
+    /// a floating IP now. For a shared port, it names the candidates. Write IPv6 as `[IP]:PORT`.
+    ///
     /// If the gateway is off, or the leader does not respond within 5s (1s with --stale), only the
     /// ledger is read. A Pod that is not in the ledger then gives exit code 1.
     #[command(
@@ -230,6 +234,7 @@ Why a Node cannot host an egress IP:
 
 Examples:
   holdfast explain 10.0.0.7                     who holds this IP, or why nobody does
+  holdfast explain 192.0.2.10:5123              the Pod that uses this source port
   holdfast explain shop/kafka                   a StatefulSet or a Pod
   holdfast explain shop/web-0 --to 192.0.2.1    the Pod's source IP for this destination
   holdfast explain pool uplink                  only pools with this name",

@@ -1,11 +1,9 @@
 //! Assigns egress IPs, points the Pods' routes at them, and reports their state.
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
-use holdfast_api::gateway::SHARED_BLOCK;
 use holdfast_api::v1;
 use holdfast_bridge::gateway::FloatingReports;
 use holdfast_k8s_objects::cilium::EGRESS_PREFIX;
@@ -15,9 +13,9 @@ use tracing::debug;
 
 use super::Coordinator;
 use crate::explain::Explainer;
+use crate::explain_port;
 use crate::messages::Turn;
 use crate::placements::Item;
-use crate::ports::SharedPorts;
 use crate::readiness::Evidence;
 use crate::routes::{Exit, Sources};
 use crate::sessions::AddressState;
@@ -37,6 +35,7 @@ impl Coordinator {
         // left them.
         if self.sessions.are_holders_known() {
             self.is_round_due |= !self.states.is_initialized();
+            self.follow_port_hosts(&states, turn.now);
             self.update_route_sources(&states);
             self.publish_states(states, turn);
         } else {
@@ -48,39 +47,15 @@ impl Coordinator {
     fn update_route_sources(&mut self, states: &[AddressState]) {
         let mut sources = Sources::new();
         let mut failed = Vec::new();
-        let mut previous = std::mem::take(&mut self.shared_ports);
         for (item, state) in self.placements.list_egress_ips().zip(states) {
-            let shared = self
-                .shared_ports
-                .entry(item.address)
-                .or_insert_with(|| previous.remove(&item.address).unwrap_or_default());
-            // A Node that stops hosting an IP may lose its connections, even if it gets the IP
-            // back.
-            let is_hosted = state.host().is_some();
-            if !is_hosted {
-                shared.forget_host();
-            }
-
-            let keeps_ports = self
-                .placements
-                .steering
-                .get(&item.egress)
-                .is_some_and(|steering| steering.keeps_ports);
             let has_failed = matches!(state, AddressState::Failed(..));
-            let exit = state.node().map(|node| {
-                let agent = self.sessions.agents.get(node);
-                let boot = agent.and_then(|agent| Some(&agent.desired.as_ref()?.boot));
-                let kept = agent
-                    .and_then(|agent| agent.carried.get(&item.address))
-                    .map(|hosted| hosted.kept_shared_block);
-                let block = shared.choose_block(node, boot, kept, is_hosted);
-                Exit {
-                    address: item.address,
-                    node: node.clone(),
-                    is_hosted,
-                    has_failed,
-                    shared_block: if keeps_ports { 0 } else { block },
-                }
+            let exit = state.node().map(|node| Exit {
+                address: item.address,
+                node: node.clone(),
+                is_hosted: state.host().is_some(),
+                has_failed,
+                epoch: item.assignment.epoch,
+                keeps_ports: self.keeps_ports(item),
             });
             let exits = sources.entry(item.egress.clone()).or_default();
             if has_failed {
@@ -99,105 +74,6 @@ impl Coordinator {
             sources.entry(egress.clone()).or_default().push(exit);
         }
         self.routes.set_sources(sources);
-    }
-
-    /// Recovers a previous leader's choice of shared ports from an agent's routes.
-    pub(super) fn adopt_shared_ports(&mut self, routes: &[v1::PodRoute]) {
-        for route in routes {
-            let others = route.by_destination.iter().map(|path| {
-                (
-                    &path.source,
-                    &path.egress_node,
-                    path.shared_block,
-                    path.realised,
-                )
-            });
-            let default = (
-                &route.source,
-                &route.egress_node,
-                route.shared_block,
-                route.realised,
-            );
-            for (source, node, block, is_hosted) in others.chain([default]) {
-                if block / 2 == SHARED_BLOCK
-                    && let Ok(address) = source.parse()
-                {
-                    // After a reinstall, the leader waits for no agent before it guesses.
-                    if self
-                        .shared_ports
-                        .get(&address)
-                        .is_none_or(SharedPorts::is_guess)
-                    {
-                        self.shared_ports.insert(
-                            address,
-                            SharedPorts::from_route(block, node.into(), is_hosted),
-                        );
-                        self.has_changed = true;
-                    }
-                }
-            }
-        }
-    }
-
-    /// Records the shared ports that a Node has used. The IPs' states do not always show them,
-    /// because the leader may have revoked an IP before it hears that the Node has hosted it.
-    pub(super) fn record_used_ports(&mut self, node: &Name, report: &v1::NodeReport) {
-        let Some(agent) = self.sessions.agents.get(node) else {
-            return;
-        };
-        let find_used_block =
-            |hosted: &v1::CarriedAddress| hosted.realised.then_some(hosted.kept_shared_block);
-
-        // A Node's first report to a leader needs this for each of its IPs, and most others for none.
-        let placed_here = LazyCell::new(|| {
-            self.placements
-                .list_placed()
-                .filter(|(_, host)| *host == node)
-                .map(|(item, _)| (item.address, item.assignment.epoch))
-                .collect::<BTreeSet<_>>()
-        });
-
-        for hosted in &report.carried {
-            let Ok(address) = hosted.address.parse() else {
-                continue;
-            };
-            let Some(block) = find_used_block(hosted) else {
-                continue;
-            };
-
-            // A stalled data plane repeats its last status, even after another Node has got the IP.
-            if agent.carried.get(&address).and_then(find_used_block) == Some(block) {
-                continue;
-            }
-
-            let may_hold = agent.may_hold.iter().any(|held| held.contains(&address));
-            let known = if may_hold {
-                self.shared_ports.get_mut(&address)
-            } else {
-                None
-            };
-
-            // An agent names no block for an IP without a routed Pod, and will use the one in its
-            // routes. At its first report, those are an earlier leader's.
-            if block / 2 != SHARED_BLOCK {
-                if let Some(ports) = known
-                    && agent.last_heartbeat.is_some()
-                {
-                    ports.confirm_choice(node, hosted.epoch);
-                }
-                continue;
-            }
-
-            // No Node has had the IP after its current placement. So a report of that outranks the
-            // routes that a new leader has adopted, which may be stale.
-            if placed_here.contains(&(address, hosted.epoch)) {
-                let mut ports = SharedPorts::from_route(block, node.clone(), true);
-                ports.record_use(block, hosted.epoch);
-                self.shared_ports.insert(address, ports);
-            } else if let Some(ports) = known {
-                ports.record_use(block, hosted.epoch);
-            }
-        }
     }
 
     fn publish_states(&mut self, mut states: Vec<AddressState>, turn: Turn) {
@@ -280,6 +156,24 @@ impl Coordinator {
             self.bgp
                 .annotate_paths(explainer.explain_pod(pod, destination), placements),
         )
+    }
+
+    /// `None` until every agent has reported or is lost, and the Pods are listed.
+    pub fn explain_port(&self, source: SocketAddr) -> Option<v1::ExplainPortResponse> {
+        if self.cluster.is_none() || !self.states.is_initialized() {
+            return None;
+        }
+
+        let mut items = self.placements.addresses.iter();
+        let Some(item) = items.find(|item| item.address == source.ip()) else {
+            return Some(explain_port::describe_unknown_ip(source));
+        };
+        Some(if item.is_floating() {
+            explain_port::describe_floating_ip(item, self.floating.get(item.address))
+        } else {
+            let keeps_ports = self.keeps_ports(item) || self.routes.has_port_preserving_node();
+            explain_port::describe_egress_port(source, keeps_ports, &self.routes)
+        })
     }
 
     /// The Pod of each floating IP in the last [`Output::Status`](crate::messages::Output::Status).

@@ -12,10 +12,12 @@
 //! | `stream_state` | holds the state of one stream |
 //! | `proposals` | keeps the ledger's sessions, witnesses and exclusions current |
 //! | `assignment` | assigns IPs, and reports their state |
+//! | `ports` | keeps the port certificates current |
 //! | `warnings` | reports the faults that move no IP |
 
 mod admission;
 mod assignment;
+mod ports;
 mod proposals;
 mod shutdown;
 mod stream_state;
@@ -30,8 +32,8 @@ use holdfast_bridge::gateway::{Cluster, Update};
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{Ledger, Name, Revision};
 use ipnet::IpNet;
-use rand::SeedableRng;
 use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
 use self::admission::Admission;
 pub(crate) use self::shutdown::EVIDENCE_TIMEOUT;
@@ -45,7 +47,6 @@ use crate::messages::{Input, Output, Proposal, Rows, STALL_THRESHOLD, Turn};
 use crate::metrics::Metrics;
 use crate::options::GatewayOptions;
 use crate::placements::{Placements, build_floating_targets, list_peer_ranges};
-use crate::ports::SharedPorts;
 use crate::readiness::Readiness;
 use crate::routes::Routes;
 use crate::sandboxes::Sandboxes;
@@ -115,7 +116,8 @@ pub struct Coordinator {
     pod_ranges: Option<Vec<IpNet>>,
     routes: Routes,
     sandboxes: Sandboxes,
-    shared_ports: BTreeMap<IpAddr, SharedPorts>,
+    /// COMPAT(0.7.0): the Nodes that run that release, or report `is_upgrading`.
+    upgrading_nodes: BTreeSet<Name>,
     states: AddressStates,
     traffic: Traffic,
     /// How the CNI hides the Pods' traffic from the agents, with the remedy.
@@ -170,7 +172,9 @@ impl Coordinator {
         sessions.read_floating_settings(ledger);
         sessions.inherit_long_leases(ledger.long_leases(), now);
 
+        let mut random = StdRng::from_seed(seed);
         let mut routes = Routes::default();
+        *routes.certificates_mut() = ports::read_certificates(ledger, &placements, random.random());
         sessions.update_watchlist(&placements, &[], now);
         routes.update_balancing(&placements);
 
@@ -178,7 +182,7 @@ impl Coordinator {
             options,
             bgp: Bgp::new(metrics.clone()),
             metrics,
-            random: StdRng::from_seed(seed),
+            random,
             started_at: now,
             last_tick: now,
             last_review: now,
@@ -204,7 +208,7 @@ impl Coordinator {
             pod_ranges: None,
             routes,
             sandboxes: Sandboxes::default(),
-            shared_ports: BTreeMap::new(),
+            upgrading_nodes: BTreeSet::new(),
             states: AddressStates::default(),
             traffic: Traffic::default(),
             cni_bypass: None,
@@ -340,6 +344,9 @@ impl Coordinator {
         let floating = ledger.list_floating_ips();
         self.placements = Placements::with_floating_ips(ledger, self.cluster.as_ref(), &floating);
         self.sessions.read_floating_settings(ledger);
+        self.routes
+            .certificates_mut()
+            .set_durable(ports::can_store_ports(ledger));
         self.read_targets = build_floating_targets(&floating);
         for ip in floating.iter().filter(|ip| ip.obstacle.is_none()) {
             self.read_targets.entry(ip.address).and_modify(|target| {
@@ -388,6 +395,10 @@ impl Coordinator {
             self.propose_witnesses(turn);
         }
         self.send_due_orders(turn.now);
+        // With full disks, each attempt ends at once.
+        if is_review || self.last_proposal == Proposal::Committed {
+            self.propose_ports();
+        }
         std::mem::take(&mut self.outputs)
     }
 
@@ -447,7 +458,8 @@ impl Coordinator {
         self.has_changed |= self.has_deferred_change
             || self.health.has_faults()
             || self.failed_ips.has_timers()
-            || self.readiness.has_timers();
+            || self.readiness.has_timers()
+            || self.routes.certificates().has_expired_ip(turn.now);
         self.bgp
             .prune_lost_nodes(|node| self.health.latest_report(node).is_some());
         self.review_traffic(turn.now);

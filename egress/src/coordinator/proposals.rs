@@ -191,7 +191,7 @@ impl Coordinator {
             .push(Output::Notice(Notice::Exclusion(node.clone(), why)));
     }
 
-    fn propose_action(&mut self, rows: Rows, action: Action) {
+    pub(super) fn propose_action(&mut self, rows: Rows, action: Action) {
         // Only the name is logged, because a witness set contains a key.
         debug!(action = action.name(), "proposing");
         self.pending_proposals.insert(rows);
@@ -224,6 +224,13 @@ impl Coordinator {
             (Rows::Sessions, Proposal::Refused) => self.sessions.withdraw_proposal(),
             (Rows::Witnesses, Proposal::Refused) => self.sessions.witnesses.withdraw_proposal(),
             (Rows::Exclusions, Proposal::Refused) => {}
+            // These change no assignment.
+            (Rows::Ports, Proposal::Committed) => {
+                return self.routes.certificates_mut().commit_proposal();
+            }
+            (Rows::Ports, Proposal::Refused) => {
+                return self.routes.certificates_mut().withdraw_proposal();
+            }
         }
         self.has_changed = true;
     }

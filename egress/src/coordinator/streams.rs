@@ -154,6 +154,7 @@ impl Coordinator {
                 .map(|open| Output::Stream(open.id, StreamOutput::Close)),
         );
         self.routes.reset_node(node);
+        self.upgrading_nodes.remove(node);
         self.sessions.close_stream(node);
     }
 
@@ -209,11 +210,11 @@ impl Coordinator {
                 .for_each(|witness| witness.sets.clear());
         }
         self.admit_egress_nodes_named_in_routes(node, &report.routes, now);
+        self.record_ports(node, &report);
         self.record_routes(node, &mut report);
         if let Some(sandboxes) = extension.sandboxes.take() {
             self.record_sandboxes(node, sandboxes);
         }
-        self.record_used_ports(node, &report);
         self.emit_new_warnings(node, &report);
         self.traffic.handle_report(node, &mut report);
         if report.health.is_some() {
@@ -259,7 +260,6 @@ impl Coordinator {
         if let Some(health) = &report.health {
             self.routes.set_keeps_ports(node, health.keeps_source_ports);
         }
-        self.adopt_shared_ports(&report.routes);
         self.routes
             .adopt_routes(node, std::mem::take(&mut report.routes));
         if let Some(digests) = report.route_digests.take() {
@@ -501,6 +501,7 @@ impl Coordinator {
             stream.awaits_pods = awaits_pods.or(stream.awaits_pods);
         }
 
+        self.add_unused_ips(&mut order);
         Some(order)
     }
 }

@@ -36,7 +36,8 @@ fn exit(number: u8, node: &str) -> Exit {
         node: node.into(),
         is_hosted: true,
         has_failed: false,
-        shared_block: 6,
+        epoch: 1,
+        keeps_ports: false,
     }
 }
 
@@ -44,6 +45,15 @@ fn order(routes: &mut Routes, node: &str) -> v1::NodeOrder {
     let mut order = v1::NodeOrder::default();
     routes.assign_sources();
     routes.fill_order(&node.into(), &mut order);
+
+    // Only an Egress Node gets these, and they have their own tests.
+    for route in &mut order.routes {
+        route.certificate = None;
+        route
+            .by_destination
+            .iter_mut()
+            .for_each(|it| it.certificate = None);
+    }
     order
 }
 
@@ -91,6 +101,7 @@ fn a_new_leader_routes_by_the_reports_of_agents_and_pods_keep_their_ports() {
         node,
         egress,
         source,
+        pod_uid: "u".to_owned(),
         port_block: 8,
         ..Default::default()
     };

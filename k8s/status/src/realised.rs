@@ -37,6 +37,7 @@ pub enum TrafficFault {
     Dropped,
     Misdirected,
     PortsExhausted,
+    AwaitingPorts,
     AgentMissing,
     Filtered,
     Unanswered,
@@ -44,11 +45,12 @@ pub enum TrafficFault {
 
 impl TrafficFault {
     /// Every variant.
-    pub const ALL: [TrafficFault; 7] = [
+    pub const ALL: [TrafficFault; 8] = [
         Self::NoRules,
         Self::Dropped,
         Self::Misdirected,
         Self::PortsExhausted,
+        Self::AwaitingPorts,
         Self::AgentMissing,
         Self::Filtered,
         Self::Unanswered,
@@ -67,6 +69,7 @@ impl TrafficFault {
             Self::Dropped => ConditionReason::DROPPED,
             Self::Misdirected => ConditionReason::MISDIRECTED,
             Self::PortsExhausted => ConditionReason::PORTS_EXHAUSTED,
+            Self::AwaitingPorts => ConditionReason::AWAITING_PORTS,
             Self::AgentMissing => ConditionReason::AGENT_MISSING,
             Self::Filtered => ConditionReason::FILTERED,
             Self::Unanswered => ConditionReason::UNANSWERED,

@@ -46,13 +46,14 @@ pub struct Backlog {
 
 impl Backlog {
     pub fn push(&mut self, order: v1::NodeOrder, desired: &DesiredState, now: Instant) {
-        // Port blocks change with the churn.
+        // Port blocks and their certificates change with the churn.
         let path = |route: &v1::PodRoute| {
             let others: Vec<_> = route
                 .by_destination
                 .iter()
                 .map(|destination| v1::DestinationRoute {
                     port_block: 0,
+                    certificate: None,
                     ..destination.clone()
                 })
                 .collect();

@@ -6,12 +6,10 @@ use std::time::{Duration, Instant};
 
 use holdfast_announce::Lan;
 use holdfast_api::gateway::LONG_RESTART_LEASE;
-use holdfast_api::v1;
 use tracing::debug;
 
 use super::advertiser::Advertiser;
 use super::announce::{Claim, Outgoing, PROBE_TIMEOUT, Phase};
-use super::continuity::ReleasedBlocks;
 use super::desired_state::DesiredState;
 use super::faults::Faults;
 use super::fence::{Fence, Leased};
@@ -34,7 +32,6 @@ pub struct Claims {
     pub leased: Leased,
     /// The floating IPs of this Node's Pods.
     pub floating: BTreeSet<IpAddr>,
-    released: ReleasedBlocks,
     /// The previous agent's addresses, each with its link.
     inherited: BTreeSet<(IpAddr, u32)>,
     restart_lease: Duration,
@@ -69,7 +66,6 @@ impl Claims {
             probe_timeout: PROBE_TIMEOUT,
             leased: Leased::All,
             floating: fence.long_ips().clone(),
-            released: ReleasedBlocks::default(),
             advertiser,
         };
         let route_link = claims
@@ -79,6 +75,7 @@ impl Claims {
         for (address, claim) in &mut claims.all {
             let is_there =
                 route_link.is_some_and(|link| claims.inherited.contains(&(*address, link)));
+            claim.continuity.record_rules();
             claim.is_routed = is_there && is_on_no_lan(network, *address, None);
         }
         claims.advertise_routed(network, &claims.inherited());
@@ -104,29 +101,6 @@ impl Claims {
             .collect()
     }
 
-    /// Learns from the previous agent's routes which shared ports the inherited IPs use.
-    pub fn inherit_shared_ports(&mut self, routes: &[v1::PodRoute]) {
-        for route in routes {
-            let others = route
-                .by_destination
-                .iter()
-                .map(|path| (&path.source, path.realised, path.shared_block));
-            let paths = others.chain([(&route.source, route.realised, route.shared_block)]);
-
-            for (source, _, block) in
-                paths.filter(|(_, is_realised, block)| *is_realised && *block != 0)
-            {
-                if let Some(claim) = source
-                    .parse()
-                    .ok()
-                    .and_then(|address| self.all.get_mut(&address))
-                {
-                    claim.continuity.choose_block(block);
-                }
-            }
-        }
-    }
-
     pub fn set_floating(&mut self, floating: BTreeSet<IpAddr>) {
         for (address, claim) in &mut self.all {
             claim.is_floating |= floating.contains(address);
@@ -149,18 +123,11 @@ impl Claims {
 
     /// Ends the claims that are no longer assigned, and returns them.
     pub fn remove_withdrawn(&mut self, orders: &DesiredState) -> BTreeMap<IpAddr, Claim> {
-        let ended: BTreeMap<_, _> = self
-            .all
+        self.all
             .extract_if(.., |address, claim| {
                 orders.has_withdrawn(*address, claim.epoch)
             })
-            .collect();
-
-        for (address, claim) in &ended {
-            self.released
-                .record_release(*address, claim.epoch, &claim.continuity, Instant::now());
-        }
-        ended
+            .collect()
     }
 
     /// The IPs of pools that this Node hosts. A static IP never leaves its Node.
@@ -215,14 +182,9 @@ impl Claims {
                 };
                 debug!(%address, epoch, ?phase, "claiming an IP");
 
-                let mut claim = Claim::new(epoch, phase, now);
-                claim.continuity = self.released.begin_claim(address, epoch, now);
-                claim
+                Claim::new(epoch, phase, now)
             });
-            if let Some(received) = orders.hand_overs.remove(&address) {
-                let is_hosted = claim.is_hosted();
-                claim.continuity.receive(received, is_hosted);
-            }
+            orders.pass_knowledge(address, &mut claim.continuity);
 
             let link = exit
                 .as_ref()

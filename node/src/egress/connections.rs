@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use holdfast_api::gateway::SHARED_BLOCK;
+use holdfast_api::ports::is_in_block;
 use ipnet::IpNet;
 use tracing::{info, warn};
 
-use super::continuity::is_flow_in_block;
-use super::cooling_ports::{Budget, build_placeholder, is_placeholder};
+use super::commands::Commands;
 use super::floating::FloatingPlan;
+use super::heard;
 use super::plan::{FLOATING, Path, Plan, Pod, Verdict};
 use super::ruleset::{self, SelectedTraffic};
-use crate::netlink::conntrack::{Connection, Entry};
+use crate::netlink::conntrack::{Connection, Entry, UDP};
 use crate::netlink::ip::Networks;
 use crate::netlink::nft::Transaction;
 use crate::netlink::ranges::Ranges;
@@ -53,8 +53,6 @@ struct Mapping {
     host_node: Option<String>,
     /// The Pod's egress IP when it last had a `host_node`.
     egress_ip: Option<IpAddr>,
-    /// Whether its ports are not mapped. The next Pod may then need the very same ones.
-    keeps_ports: bool,
 }
 
 /// The action for a conntrack entry.
@@ -92,7 +90,6 @@ impl Mapping {
             source,
             host_node,
             egress_ip: None,
-            keeps_ports: path.ports.shared == 0,
         };
         let previous = before
             .filter(|earlier| mapping.has_same_egress(earlier))
@@ -161,7 +158,6 @@ impl ConntrackSweeper {
             source,
             host_node: None,
             egress_ip: None,
-            keeps_ports: true,
         };
         let mappings = claimed.iter().map(|(pod, claimed)| {
             (
@@ -302,7 +298,7 @@ impl ConntrackSweeper {
     /// gets a reset. On a surviving one, the server has missed the Pod's last ACKs and would wait
     /// for its retransmission timer, and after a failure the next Egress Node learns of the
     /// connection only from the Pod.
-    pub fn sweep(&mut self, netlink: &Netlink, plan: &Plan) -> io::Result<()> {
+    pub fn sweep(&mut self, netlink: &Netlink, commands: &Commands, plan: &Plan) -> io::Result<()> {
         let now = self.build_mappings(plan);
         let entries = self.list_affected(netlink, plan, &now)?;
 
@@ -310,17 +306,8 @@ impl ConntrackSweeper {
         let mut ended = Vec::new();
         let mut tickled = Vec::new();
         let mut resetting = BTreeSet::new();
-        let mut budget = Budget::from_plan(plan);
-        let mut may_cool = |connection: &Connection| {
-            plan.exits.contains_key(&connection.source.ip()) && budget.admit(connection)
-        };
         for entry in entries {
             let connection = entry.connection;
-            if is_placeholder(&connection) {
-                ended.extend((!may_cool(&connection)).then_some(entry));
-                continue;
-            }
-
             let pod = entry.connection.client.ip();
             let [mapping, before] = [&now, &self.mappings]
                 .map(|all| look_up_connection(all, &connection).and_then(Option::as_ref));
@@ -334,7 +321,7 @@ impl ConntrackSweeper {
                 ConntrackAction::Keep => {}
                 ConntrackAction::Rewrite(source)
                     if connection.can_be_added()
-                        && (source == pod || !has_shared_port(plan, &connection)) =>
+                        && (source == pod || may_keep_port(plan, &connection)) =>
                 {
                     let source = SocketAddr::new(source, connection.source.port());
                     rewritten.push((
@@ -352,13 +339,7 @@ impl ConntrackSweeper {
                         resetting.insert(pod);
                         tickled.push(connection);
                     }
-                    let placeholder = before
-                        .filter(|before| !before.keeps_ports)
-                        .and_then(|_| build_placeholder(&connection));
-                    match placeholder.filter(&mut may_cool) {
-                        Some(placeholder) => rewritten.push((entry, placeholder)),
-                        None => ended.push(entry),
-                    }
+                    ended.push(entry);
                     continue;
                 }
             }
@@ -374,7 +355,7 @@ impl ConntrackSweeper {
             transaction.replace_set_elements(&ruleset::build_reset_set(resetting));
             transaction.commit(netlink)?;
         }
-        Entry::remove_all(netlink, &ended)?;
+        end_connections(netlink, commands, &plan.egress_ips().collect(), &ended)?;
         if let Err(error) = tickle::send_to_clients(&tickled) {
             warn!(%error, "failed to send tickle ACKs; some connections stall until their Pod sends");
         }
@@ -387,9 +368,14 @@ impl ConntrackSweeper {
         Ok(())
     }
 
-    /// Ends the connections that selected Pods had under their egress IPs or floating IPs. The next
-    /// sweep limits the placeholders.
-    pub fn end_pods(&self, netlink: &Netlink, pods: &BTreeSet<IpAddr>) -> io::Result<()> {
+    /// Ends the connections that selected Pods had under their egress IPs or floating IPs.
+    pub fn end_pods(
+        &self,
+        netlink: &Netlink,
+        commands: &Commands,
+        egress_ips: &BTreeSet<IpAddr>,
+        pods: &BTreeSet<IpAddr>,
+    ) -> io::Result<()> {
         let is_outbound = |connection: &Connection| {
             pods.contains(&connection.client.ip())
                 && !self.internal.contains(connection.server.ip())
@@ -399,21 +385,8 @@ impl ConntrackSweeper {
                 && connection.server != connection.original_destination
         };
 
-        let mut cooled = Vec::new();
-        let mut ended = Vec::new();
-        for entry in Entry::list(netlink, |it| is_outbound(it) || is_inbound(it))? {
-            let connection = entry.connection;
-            let mapping = look_up_connection(&self.mappings, &connection).and_then(Option::as_ref);
-            let has_block =
-                mapping.is_some_and(|it| !it.keeps_ports && it.source != connection.client.ip());
-
-            match build_placeholder(&connection).filter(|_| has_block) {
-                Some(placeholder) => cooled.push((entry, placeholder)),
-                None => ended.push(entry),
-            }
-        }
-        Entry::replace_all(netlink, &cooled)?;
-        Entry::remove_all(netlink, &ended)
+        let ended = Entry::list(netlink, |it| is_outbound(it) || is_inbound(it))?;
+        end_connections(netlink, commands, egress_ips, &ended)
     }
 
     /// The entries that a sweep must judge. `now` has the plan's mappings.
@@ -430,7 +403,7 @@ impl ConntrackSweeper {
 
         let fenced = plan.fenced_networks();
         Entry::list(netlink, |connection| {
-            if is_placeholder(connection) || is_reply_tracked_as_new(plan, &fenced, connection) {
+            if is_reply_tracked_as_new(plan, &fenced, connection) {
                 return true;
             }
 
@@ -449,6 +422,21 @@ impl ConntrackSweeper {
                 && !is_exempt(plan, connection)
         })
     }
+}
+
+/// Removes entries. The UDP tuples of `egress_ips` stay taken, because their servers may still send.
+fn end_connections(
+    netlink: &Netlink,
+    commands: &Commands,
+    egress_ips: &BTreeSet<IpAddr>,
+    ended: &[Entry],
+) -> io::Result<()> {
+    let connections = ended.iter().map(|entry| &entry.connection);
+    heard::remember_flows(
+        commands,
+        connections.filter(|it| egress_ips.contains(&it.source.ip())),
+    );
+    Entry::remove_all(netlink, ended)
 }
 
 /// Removes the entries that are left from an earlier time at which this Node hosted these IPs. They
@@ -470,7 +458,7 @@ pub fn remove_leftovers(
             && match plan.pods.get(&connection.client.ip()) {
                 Some(pod) => !pod.is_local && !is_exempt(plan, connection),
                 // Other programs use a static IP, too.
-                None => plan.orders.assignments[&source].epoch != 0 && !is_placeholder(connection),
+                None => plan.orders.assignments[&source].epoch != 0,
             }
     };
     let leftovers = Entry::list(netlink, |connection| {
@@ -553,13 +541,17 @@ fn is_reply_tracked_as_new(plan: &Plan, egress_ips: &Networks, connection: &Conn
         && !plan.floating.targets.contains_key(&server)
 }
 
-/// Whether the previous Egress Node chose the port of a UDP flow. The port that it has here may have
-/// been another Pod's.
-fn has_shared_port(plan: &Plan, connection: &Connection) -> bool {
-    plan.pods
-        .get(&connection.client.ip())
-        .is_some_and(|pod| pod.paths.value_at(connection.server.ip()).ports.shared != 0)
-        && is_flow_in_block(connection, SHARED_BLOCK)
+/// Whether a connection may keep the port that it had in the tunnel, now that this Node hosts its
+/// egress IP. A UDP flow may have had another one on the previous Egress Node.
+fn may_keep_port(plan: &Plan, connection: &Connection) -> bool {
+    let Some(pod) = plan.pods.get(&connection.client.ip()) else {
+        return false;
+    };
+    let ports = pod.paths.value_at(connection.server.ip()).ports;
+
+    connection.protocol != UDP
+        || ports.is_kept()
+        || is_in_block(connection.source.port(), ports.safe_block())
 }
 
 fn connection_key(connection: &Connection) -> (u8, SocketAddr, SocketAddr) {
@@ -602,7 +594,6 @@ fn a_connection_survives_only_if_its_server_sees_the_same_source() {
         source: pod,
         host_node,
         egress_ip: Some(ours),
-        keeps_ports: false,
     };
     let direct = Mapping {
         source: ours,

@@ -8,7 +8,7 @@ use holdfast_api::gateway::digest_mapping;
 use holdfast_api::v1;
 use ipnet::IpNet;
 
-use super::continuity::Received;
+use super::continuity::{Continuity, Knowledge};
 use super::identity::{Cluster, LocalPods, Selectors};
 use crate::netlink::ip::Networks;
 
@@ -16,7 +16,11 @@ use crate::netlink::ip::Networks;
 pub struct DesiredState {
     pub assignments: BTreeMap<IpAddr, v1::Assignment>,
     /// The connections of assigned IPs, until their claims take them.
-    pub hand_overs: BTreeMap<IpAddr, Received>,
+    pub hand_overs: BTreeMap<IpAddr, Knowledge>,
+    /// As in `NodeOrder.unused_ips`, for as long.
+    pub unused_ips: BTreeSet<IpAddr>,
+    /// The last `NodeOrder.ports_serial`.
+    pub ports_serial: u64,
     pub nodes: BTreeMap<String, Vec<IpAddr>>,
     /// For each Node, the VLANs of the pools that select it.
     pub vlans: BTreeMap<String, BTreeSet<u16>>,
@@ -109,6 +113,16 @@ impl DesiredState {
             .is_some_and(|assignment| assignment.epoch != 0 && assignment.egress != egress)
     }
 
+    /// Passes what the leader knows of an IP's connections to its claim.
+    pub fn pass_knowledge(&mut self, address: IpAddr, continuity: &mut Continuity) {
+        if self.unused_ips.remove(&address) {
+            continuity.receive(Knowledge::UNUSED);
+        }
+        if let Some(received) = self.hand_overs.remove(&address) {
+            continuity.receive(received);
+        }
+    }
+
     /// Whether the leader has withdrawn the assignment of this epoch.
     pub fn has_withdrawn(&self, address: IpAddr, epoch: u64) -> bool {
         self.has_assignments
@@ -193,23 +207,29 @@ impl DesiredState {
 
     pub fn apply_order(&mut self, order: v1::NodeOrder) {
         if let Some(assignments) = order.assignments {
-            self.assignments =
-                key_by_address(assignments.items, |assignment| &assignment.address).collect();
+            let items = key_by_address(assignments.items, |assignment| &assignment.address);
+            let before = std::mem::replace(&mut self.assignments, items.collect());
             self.has_assignments = true;
-            self.hand_overs.retain(|address, received| {
-                self.assignments
-                    .get(address)
-                    .is_some_and(|now| now.epoch == received.epoch)
-            });
+
+            let has_same_epoch = |address: &IpAddr| {
+                let [then, now] =
+                    [&before, &self.assignments].map(|all| Some(all.get(address)?.epoch));
+                then == now
+            };
+            self.hand_overs.retain(|address, _| has_same_epoch(address));
+            self.unused_ips.retain(has_same_epoch);
+        }
+        self.unused_ips
+            .extend(parse_all::<IpAddr>(&order.unused_ips));
+        if order.ports_serial != 0 {
+            self.ports_serial = order.ports_serial;
         }
 
         for (address, hand_over) in key_by_address(order.hand_overs, |hand_over| &hand_over.address)
         {
-            if let Some(assignment) = self.assignments.get(&address) {
-                self.hand_overs.insert(
-                    address,
-                    Received::parse(address, assignment.epoch, &hand_over),
-                );
+            if self.assignments.contains_key(&address) {
+                self.hand_overs
+                    .insert(address, Knowledge::parse(address, &hand_over));
             }
         }
 

@@ -19,6 +19,7 @@ use super::announce::Claim;
 use super::checks::Forwarding;
 use super::claims::Claims;
 use super::closed_scopes::ClosedScopes;
+use super::commands::Commands;
 use super::connections::{self, ConntrackSweeper};
 use super::desired_state::{DesiredState, key_by_address};
 use super::faults::{Faults, Scope};
@@ -27,7 +28,7 @@ use super::plan::{FullBlock, Plan};
 use super::ruleset::{self, SelectedTraffic};
 use super::state::State;
 use super::traffic::{TargetSender, Targets};
-use super::{hand_over, tables};
+use super::{hand_over, heard, tables};
 use crate::netlink::conntrack::Connection;
 use crate::netlink::nft::{self, KernelTable, TableId};
 use crate::netlink::socket::Netlink;
@@ -42,6 +43,11 @@ pub struct Forwarder {
     sweeper: ConntrackSweeper,
     /// The egress IPs whose conntrack entries are those of the present hosting.
     carried: BTreeSet<IpAddr>,
+    /// Those of them that are not floating.
+    egress_ips: BTreeSet<IpAddr>,
+    commands: Commands,
+    /// Whether the kernel has the rules that keep heard tuples.
+    can_remember: bool,
     /// Whether the last pass got through its sweep, which leaves no entry of a pool's other IPs.
     is_swept: bool,
     /// The UID of each selected Pod in the last tables.
@@ -58,6 +64,7 @@ pub struct Forwarder {
 impl Forwarder {
     /// `inherited` is the previous agent's table, and `routes` are those of its selected Pods.
     pub fn new(
+        commands: Commands,
         state: Arc<State>,
         monitor: TargetSender,
         inherited: &KernelTable,
@@ -81,7 +88,10 @@ impl Forwarder {
             state,
             closed: ClosedScopes::new(carried.iter().copied().map(Scope::Ip)),
             sweeper,
+            egress_ips: carried.clone(),
             carried,
+            commands,
+            can_remember: inherited.has_chain(ruleset::UNMATCHED),
             is_swept: false,
             owners: key_by_address(routes, |route| &route.address)
                 .filter(|(address, _)| selected.contains(address))
@@ -190,52 +200,46 @@ impl Forwarder {
         address: IpAddr,
         claim: &mut Claim,
     ) -> io::Result<bool> {
-        let Some(pending) = claim.continuity.pending_import().map(<[_]>::len) else {
+        let pending = claim.continuity.pending_import();
+        if pending.is_empty() {
             return Ok(false);
-        };
+        }
 
         let began = Instant::now();
         let import = self.state.time_step("conntrack", || {
-            hand_over::import_connections(netfilter, plan, &claim.continuity)
+            let import = hand_over::import_connections(netfilter, plan, pending)?;
+            heard::remember_flows(&self.commands, &import.untracked);
+            io::Result::Ok(import)
         })?;
-        if let Some(block) = claim.continuity.finish_import(&import.rejected) {
-            hand_over::remove_flows(netfilter, address, block)?;
+
+        let connections = pending.iter().filter(|it| !heard::is_tuple(it)).count() - import.lost;
+        claim.continuity.finish_import();
+        if !self.can_remember && !import.untracked.is_empty() {
+            claim.continuity.listen_again();
         }
 
-        let lost = import.skipped + import.rejected.len();
-        let keeps_shared_ports = claim.continuity.kept_block() != 0;
+        let listening = claim.continuity.pending_listening();
+        let listens_ms = listening.map(|time| time.as_millis());
         let took_ms = began.elapsed().as_millis();
-        info!(%address, connections = pending - lost, keeps_shared_ports, took_ms, "imported connections");
-        if lost > 0 {
+        info!(%address, connections, listens_ms, took_ms, "imported connections");
+        if import.lost > 0 {
             self.state
-                .record_discarded(&address.to_string(), lost, "import");
+                .record_discarded(&address.to_string(), import.lost, "import");
         }
         Ok(true)
     }
 
     /// Adds what this Node knows about source ports to the plan. Call it after the import.
-    pub fn choose_ports(&self, plan: &mut Plan, claims: &mut Claims) {
+    pub fn choose_ports(&self, plan: &mut Plan, claims: &Claims) {
         plan.full_blocks.clone_from(&self.full_blocks);
-        for (_, claim) in claims
-            .all
-            .iter_mut()
-            .filter(|(address, _)| !plan.exits.contains_key(address))
-        {
-            claim.continuity.forget_connections();
-        }
 
-        for (address, block) in plan.list_shared_blocks() {
-            claims
-                .all
-                .entry(address)
-                .and_modify(|claim| claim.continuity.choose_block(block));
-        }
-
-        let kept = claims
-            .all
-            .iter()
-            .map(|(address, claim)| (*address, claim.continuity.kept_block()));
-        plan.replace_shared_blocks(&kept.filter(|(_, block)| *block != 0).collect());
+        let timers = plan.egress_ips().filter_map(|address| {
+            Some((
+                address,
+                claims.all.get(&address)?.continuity.pending_listening()?,
+            ))
+        });
+        plan.listening = timers.collect();
     }
 
     /// Writes the tables, and closes the plan's scopes that the kernel refuses. Returns whether the
@@ -281,6 +285,14 @@ impl Forwarder {
         plan.close_scopes(&self.list_closed());
         self.carried
             .retain(|address| plan.exits.contains_key(address));
+        self.egress_ips = plan.egress_ips().collect();
+        self.can_remember = true;
+
+        for (address, left) in std::mem::take(&mut plan.listening) {
+            if !left.is_zero() {
+                info!(%address, seconds = left.as_secs(), "listening for UDP flows that this Node does not know");
+            }
+        }
 
         let selected = plan.pods.iter().filter(|(_, pod)| pod.is_selected());
         self.owners = selected
@@ -312,8 +324,9 @@ impl Forwarder {
     }
 
     fn try_sweep(&mut self, netfilter: &Netlink, plan: &Plan) -> io::Result<()> {
-        self.state
-            .time_step("conntrack", || self.sweeper.sweep(netfilter, plan))?;
+        self.state.time_step("conntrack", || {
+            self.sweeper.sweep(netfilter, &self.commands, plan)
+        })?;
         if !self.has_floating_plan(&plan.floating) {
             connections::sweep_inbound(netfilter, plan, self.floating.as_ref())?;
             self.floating = Some(plan.floating.clone());
@@ -339,8 +352,10 @@ impl Forwarder {
     /// let the next Pods pass, whose packets could match them.
     pub fn end_pods(&mut self, netfilter: &Netlink, pods: &BTreeSet<IpAddr>) -> io::Result<()> {
         if !pods.is_empty() {
-            self.state
-                .time_step("conntrack", || self.sweeper.end_pods(netfilter, pods))?;
+            self.state.time_step("conntrack", || {
+                self.sweeper
+                    .end_pods(netfilter, &self.commands, &self.egress_ips, pods)
+            })?;
             self.owners.retain(|address, _| !pods.contains(address));
         }
         Ok(())

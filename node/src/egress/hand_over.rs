@@ -1,13 +1,14 @@
 //! Reads the conntrack entries of an egress IP from the kernel, and writes them on its next Node.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::io;
+use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 
+use holdfast_api::ports::TUPLE_LIFETIME;
 use tracing::warn;
 
-use super::continuity::{Continuity, is_flow_in_block};
-use super::cooling_ports::is_placeholder;
+use super::continuity::Knowledge;
+use super::heard;
 use super::plan::{Plan, Verdict};
 use crate::netlink::conntrack::{Connection, Entry};
 use crate::netlink::socket::Netlink;
@@ -36,38 +37,73 @@ pub fn export_connections(
     Ok(all)
 }
 
+/// Adds the heard tuples to the exported connections.
+pub fn add_heard_tuples(
+    netlink: &Netlink,
+    exported: BTreeMap<IpAddr, Vec<Connection>>,
+) -> BTreeMap<IpAddr, Knowledge> {
+    let read = heard::list_tuples(netlink).and_then(|tuples| {
+        Ok((
+            tuples,
+            heard::read_listening(netlink, exported.keys().copied())?,
+        ))
+    });
+    let (tuples, listening) = read.unwrap_or_else(|error| {
+        warn!(%error, "cannot read the heard UDP tuples; the next Node will listen for them");
+        Default::default()
+    });
+
+    let mut all = BTreeMap::new();
+    for (address, connections) in exported {
+        let listening = listening.get(&address).copied().unwrap_or(TUPLE_LIFETIME);
+        all.insert(
+            address,
+            Knowledge {
+                connections,
+                listening,
+            },
+        );
+    }
+    for tuple in tuples {
+        all.entry(tuple.source.ip())
+            .and_modify(|known| known.connections.push(tuple));
+    }
+    all
+}
+
 /// The outcome of an import.
 #[derive(Default)]
 pub struct Import {
-    /// The connections of Pods that the leader has not sent, and the UDP flows on shared ports that
-    /// this Node will not use.
-    pub skipped: usize,
-    pub rejected: Vec<Connection>,
+    /// The connections that have got no entry with their port, and the heard tuples.
+    pub untracked: Vec<Connection>,
+    /// How many of them are connections that break.
+    pub lost: usize,
 }
 
 /// Imports an IP's pending connections.
 pub fn import_connections(
     netlink: &Netlink,
     plan: &Plan,
-    continuity: &Continuity,
+    pending: &[Connection],
 ) -> io::Result<Import> {
     let mut import = Import::default();
     let mut added = Vec::new();
     let mut of_local_pods = HashMap::new();
-    for connection in continuity.pending_import().unwrap_or_default() {
+    for connection in pending {
         let pod = plan.pods.get(&connection.client.ip()).filter(|pod| {
             let path = pod.paths.value_at(connection.server.ip());
             path.verdict == Verdict::Snat(connection.source.ip())
-                && continuity.may_import(connection, path.ports.shared)
         });
         match pod {
-            None if is_placeholder(connection) => added.push(*connection),
-            None => import.skipped += 1,
+            None => {
+                import.untracked.push(*connection);
+                import.lost += usize::from(!heard::is_tuple(connection));
+            }
             Some(pod) if pod.is_local => {
-                _ = of_local_pods.insert(
-                    (connection.protocol, connection.client, connection.server),
-                    *connection,
-                );
+                let key = (connection.protocol, connection.client, connection.server);
+                import
+                    .untracked
+                    .extend(of_local_pods.insert(key, *connection));
             }
             Some(_) => added.push(*connection),
         }
@@ -103,26 +139,29 @@ pub fn import_connections(
     added.extend(of_local_pods.into_values());
 
     // Another Node's message must not keep this one from hosting the IP.
-    if let Err(error) = Entry::replace_all(netlink, &replaced) {
-        warn!(%error, "failed to import the connections of this Node's own Pods");
-        import
-            .rejected
-            .extend(replaced.iter().map(|(_, connection)| *connection));
+    match Entry::replace_all(netlink, &replaced) {
+        Ok(overtaken) => import.untracked.extend(overtaken),
+        Err(error) => {
+            warn!(%error, "failed to import the connections of this Node's own Pods");
+            import.lost += replaced.len();
+            import
+                .untracked
+                .extend(replaced.iter().map(|(_, connection)| *connection));
+        }
     }
-    let rejected = Connection::add_all(netlink, &added)?;
-    if let Some((_, error)) = rejected.first() {
-        warn!(%error, connections = rejected.len(), "the kernel rejects imported connections");
-    }
-    import
-        .rejected
-        .extend(rejected.into_iter().map(|(connection, _)| connection));
-    Ok(import)
-}
 
-/// Removes the UDP flows of an IP on a block of ports.
-pub fn remove_flows(netlink: &Netlink, address: IpAddr, block: u32) -> io::Result<()> {
-    let is_affected = |connection: &Connection| {
-        connection.source.ip() == address && is_flow_in_block(connection, block)
-    };
-    Entry::remove_all(netlink, &Entry::list(netlink, is_affected)?)
+    let rejected = Connection::add_all(netlink, &added)?;
+    import
+        .untracked
+        .extend(rejected.iter().map(|(connection, _)| *connection));
+
+    let errors = rejected.iter().map(|(_, error)| error);
+    let errors: Vec<_> = errors
+        .filter(|error| error.kind() != ErrorKind::AlreadyExists)
+        .collect();
+    if let Some(error) = errors.first() {
+        warn!(%error, connections = errors.len(), "the kernel rejects imported connections");
+    }
+    import.lost += errors.len();
+    Ok(import)
 }

@@ -8,10 +8,10 @@
 //! | `options`, `failpoints`, `state` | configuration, test hooks, and the state shared with the rest of the agent |
 //! | `faults`, `closed_scopes` | confine each error to the scope that it harms |
 //! | `fence` | makes the kernel enforce the lease |
-//! | `cooling_ports` | keeps the ports of ended flows from other Pods |
+//! | `heard` | the UDP tuples that have no conntrack entry, but may still get datagrams |
 //! | `floating_peers` | knows which Pods reach each other from their floating IPs |
 //! | `identity`, `waiting` | find the Pod behind each interface, and count those that wait for that |
-//! | `continuity` | carries connections through a move, and decides which shared ports are safe |
+//! | `continuity` | carries connections through a move, and decides for how long a host listens |
 //! | `desired_state`, `backlog` | accumulate the leader's updates, and rate-limit Pod churn |
 //! | `floating` | maps each floating IP to its Pod |
 //! | `checkpoint` | keeps the Pods' verdicts through a reboot |
@@ -47,7 +47,6 @@ mod cold_start;
 mod commands;
 mod connections;
 mod continuity;
-mod cooling_ports;
 mod data_plane;
 mod desired_state;
 mod failpoints;
@@ -59,6 +58,7 @@ mod floating_peers;
 mod forwarder;
 mod gateways;
 mod hand_over;
+mod heard;
 mod identity;
 mod lifetimes;
 mod moved_ips;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use holdfast_api::v1;
 use ipnet::IpNet;
@@ -47,21 +48,62 @@ pub struct Path<'a> {
     pub ports: PortBlocks,
 }
 
-impl Path<'_> {
-    /// The egress IP and its shared ports, if this Node translates to them.
-    fn find_shared_block(&self) -> Option<(IpAddr, u32)> {
-        let Verdict::Snat(source) = self.verdict else {
-            return None;
-        };
-        (self.ports.shared != 0).then_some((source, self.ports.shared))
-    }
-}
-
-/// The source ports of a Pod, as in `PodRoute`. With the default, it keeps its own.
+/// The source ports of a Pod. With the default, it keeps its own.
 #[derive(Clone, Copy, Debug, Default, Hash, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PortBlocks {
+    /// As in `PodRoute.port_block`.
     pub own: u32,
-    pub shared: u32,
+    pub udp: UdpPorts,
+}
+
+/// Which ports the Egress Node gives a Pod's UDP flows.
+#[derive(Clone, Copy, Debug, Default, Hash, PartialEq, Eq, PartialOrd, Ord)]
+pub enum UdpPorts {
+    /// The Pod keeps the ports of all protocols.
+    #[default]
+    Kept,
+    /// Its own block and then shared ports, even while the Node listens.
+    Unguarded,
+    /// This block has no other Pod's flows. With 0, none is known.
+    Certified(u32),
+}
+
+impl PortBlocks {
+    /// `epoch` is that of the egress IP's assignment to this Node. Another Node may have had the IP
+    /// since the certificate of an earlier one.
+    pub fn new(
+        own: u32,
+        shared: u32,
+        certificate: Option<v1::PortCertificate>,
+        epoch: Option<u64>,
+    ) -> PortBlocks {
+        let udp = match certificate {
+            _ if shared == 0 => return PortBlocks::default(),
+            None => UdpPorts::Unguarded,
+            Some(certificate) if Some(certificate.epoch) == epoch => {
+                UdpPorts::Certified(certificate.block)
+            }
+            Some(_) => UdpPorts::Certified(0),
+        };
+        PortBlocks { own, udp }
+    }
+
+    pub fn is_kept(self) -> bool {
+        self.udp == UdpPorts::Kept
+    }
+
+    /// The block from which the Pod gets UDP ports while the Node listens. 0 is none.
+    pub fn safe_block(self) -> u32 {
+        match self.udp {
+            UdpPorts::Certified(block) => block,
+            UdpPorts::Kept | UdpPorts::Unguarded => self.own,
+        }
+    }
+
+    /// Whether UDP uses the Pod's own block. Otherwise it prefers shared ports.
+    pub fn has_udp_in_own(self) -> bool {
+        self.own != 0 && self.safe_block() == self.own
+    }
 }
 
 /// A Pod that has no room in its block for more connections to a server.
@@ -86,6 +128,7 @@ impl<'a> Pod<'a> {
         address: IpAddr,
         route: &'a v1::PodRoute,
         options: &GatewayOptions,
+        orders: &DesiredState,
         is_hosted_for: impl Fn(IpAddr, &str) -> bool,
     ) -> Pod<'a> {
         let verdict =
@@ -97,12 +140,13 @@ impl<'a> Pod<'a> {
                 Ok(source) if is_hosted_for(source, egress) => Verdict::Snat(source),
                 _ => Verdict::Drop,
             };
-        let ports = |own, shared| {
+        let ports = |source: &str, own, shared, certificate: Option<v1::PortCertificate>| {
             if options.keeps_source_ports {
-                PortBlocks::default()
-            } else {
-                PortBlocks { own, shared }
+                return PortBlocks::default();
             }
+            let assignment =
+                certificate.and_then(|_| orders.assignments.get(&source.parse().ok()?));
+            PortBlocks::new(own, shared, certificate, assignment.map(|it| it.epoch))
         };
 
         let rest = Path {
@@ -116,7 +160,12 @@ impl<'a> Pod<'a> {
             source: route.source.parse().ok(),
             egress_node: &route.egress_node,
             is_realised: route.realised,
-            ports: ports(route.port_block, route.shared_block),
+            ports: ports(
+                &route.source,
+                route.port_block,
+                route.shared_block,
+                route.certificate,
+            ),
         };
 
         let prefixes = route.by_destination.iter().flat_map(|destination| {
@@ -131,7 +180,12 @@ impl<'a> Pod<'a> {
                 source: destination.source.parse().ok(),
                 egress_node: &destination.egress_node,
                 is_realised: destination.realised,
-                ports: ports(destination.port_block, destination.shared_block),
+                ports: ports(
+                    &destination.source,
+                    destination.port_block,
+                    destination.shared_block,
+                    destination.certificate,
+                ),
             };
             destination
                 .destinations
@@ -183,6 +237,8 @@ pub struct Plan<'a> {
     /// The Node's IPs that are on one of its links.
     pub own_ips: Vec<IpAddr>,
     pub full_blocks: BTreeSet<FullBlock>,
+    /// The egress IPs whose timer the tables must start, as in `Continuity::pending_listening`.
+    pub listening: BTreeMap<IpAddr, Duration>,
     pub floating: FloatingPlan,
     /// Whether the kernel has nftables for bridges.
     pub filters_bridges: bool,
@@ -204,7 +260,7 @@ impl<'a> Plan<'a> {
             .map(|(address, route)| {
                 (
                     address,
-                    Pod::new(node, address, route, options, is_hosted_for),
+                    Pod::new(node, address, route, options, orders, is_hosted_for),
                 )
             })
             .collect();
@@ -272,6 +328,7 @@ impl<'a> Plan<'a> {
             ports,
             own_ips,
             full_blocks: BTreeSet::new(),
+            listening: BTreeMap::new(),
             floating: FloatingPlan::default(),
             filters_bridges: true,
         }
@@ -324,40 +381,26 @@ impl<'a> Plan<'a> {
         self.floating = floating;
     }
 
-    /// Makes the SNAT of these egress IPs use other shared ports than the routes name.
-    pub fn replace_shared_blocks(&mut self, blocks: &BTreeMap<IpAddr, u32>) {
-        let replacement = |path: &Path| {
-            path.find_shared_block()
-                .and_then(|(source, now)| blocks.get(&source).filter(|block| **block != now))
-        };
-
-        for pod in self
-            .pods
-            .values_mut()
-            .filter(|pod| pod.paths.values().any(|path| replacement(path).is_some()))
-        {
-            pod.paths = pod.paths.map(|path| {
-                let shared = replacement(path).copied().unwrap_or(path.ports.shared);
-                Path {
-                    ports: PortBlocks {
-                        shared,
-                        ..path.ports
-                    },
-                    ..*path
+    /// The Pods whose ports this Node maps, by egress IP.
+    pub fn list_mapped_pods(&self) -> BTreeMap<IpAddr, BTreeMap<IpAddr, PortBlocks>> {
+        let mut by_ip = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for (address, pod) in &self.pods {
+            for path in pod.paths.values().filter(|path| !path.ports.is_kept()) {
+                if let Verdict::Snat(source) = path.verdict {
+                    by_ip
+                        .entry(source)
+                        .or_default()
+                        .insert(*address, path.ports);
                 }
-            });
+            }
         }
+        by_ip
     }
 
-    /// The shared ports of each egress IP whose SNAT has any.
-    pub fn list_shared_blocks(&self) -> BTreeMap<IpAddr, u32> {
-        let mut blocks = BTreeMap::new();
-        blocks.extend(
-            self.pods
-                .values()
-                .flat_map(|pod| pod.paths.values().filter_map(Path::find_shared_block)),
-        );
-        blocks
+    /// The IPs in use that several Pods may share, which are all but the floating ones.
+    pub fn egress_ips(&self) -> impl Iterator<Item = IpAddr> {
+        let all = self.exits.keys().copied();
+        all.filter(|address| !self.orders.floating.contains_key(address))
     }
 
     /// Changes when the Node gains or loses a link or an address that the tables name.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
+use holdfast_api::ports::SHARED_UDP_BLOCK;
 use holdfast_api::v1;
 use prost::Message;
 use tokio::sync::mpsc::UnboundedSender;
@@ -134,7 +135,7 @@ impl Reporter {
                 packets,
                 bytes,
                 is_probed: !claim.is_routed,
-                kept_shared_block: claim.continuity.kept_block(),
+                kept_shared_block: SHARED_UDP_BLOCK,
                 ..v1::CarriedAddress::default()
             }
         });

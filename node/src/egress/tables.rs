@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
+use holdfast_api::ports::TUPLE_LIFETIME;
 use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
 use tracing::warn;
 
@@ -58,6 +59,7 @@ pub fn write_tables(
     if !has_timers {
         transaction.ensure_elements(&ruleset::build_timer_set());
     }
+    start_listening(&mut transaction, netlink, plan, &inet)?;
 
     let tunnel = plan.tunnel_mtu.map(|_| plan.build_tunnel_table());
     update_table(&mut transaction, netlink, TUNNEL, tunnel)?;
@@ -69,6 +71,35 @@ pub fn write_tables(
     )?;
     update_hook_tables(&mut transaction, netlink, plan)?;
     commit(transaction, netlink).map(|()| was_missing)
+}
+
+/// Starts the plan's timers in the transaction that gives their IPs rules.
+fn start_listening(
+    transaction: &mut Transaction,
+    netlink: &Netlink,
+    plan: &Plan,
+    present: &KernelTable,
+) -> io::Result<()> {
+    // A table that was flushed, or is that of 0.7.0, has heard nothing.
+    let otherwise = (!present.has_chain(ruleset::UNMATCHED)).then_some(TUPLE_LIFETIME);
+    let started: BTreeMap<_, _> = plan
+        .egress_ips()
+        .filter_map(|address| {
+            Some((
+                address,
+                plan.listening.get(&address).copied().or(otherwise)?,
+            ))
+        })
+        .collect();
+    if started.is_empty() {
+        return Ok(());
+    }
+
+    // Before Linux 6.12, an element's timeout cannot be changed.
+    let mut all = nft::read_expiries(netlink, INET, ruleset::LISTENING)?;
+    all.extend(started);
+    transaction.replace_set_elements(&ruleset::build_listening_set(all.into_iter()));
+    Ok(())
 }
 
 /// Commits only the tables that outlast a flush. They last for as long as this socket is open.

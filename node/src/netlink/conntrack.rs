@@ -102,17 +102,22 @@ impl Entry {
         Ok(())
     }
 
-    /// Tracks each entry's connection with another NAT.
-    pub fn replace_all(netlink: &Netlink, changes: &[(Entry, Connection)]) -> io::Result<()> {
+    /// Tracks each entry's connection with another NAT. Returns those for which packets were faster.
+    pub fn replace_all(
+        netlink: &Netlink,
+        changes: &[(Entry, Connection)],
+    ) -> io::Result<Vec<Connection>> {
+        let mut lost = Vec::new();
         for batch in changes.chunks(BATCH_MAX / 2) {
             // A packet that comes between a removal and its addition makes an entry with another
             // port.
             let overtaken = Entry::try_replace(netlink, &batch.iter().collect::<Vec<_>>())?;
             if !overtaken.is_empty() {
-                Entry::try_replace(netlink, &overtaken)?;
+                let again = Entry::try_replace(netlink, &overtaken)?;
+                lost.extend(again.into_iter().map(|(_, connection)| *connection));
             }
         }
-        Ok(())
+        Ok(lost)
     }
 
     /// Returns the changes whose connection had an entry again.
@@ -189,8 +194,8 @@ impl Connection {
         )
     }
 
-    /// Creates the conntrack entries, unless packets have already created them. Returns those that
-    /// the kernel rejects.
+    /// Creates the conntrack entries. Returns those that the kernel rejects, also because packets
+    /// have created them already.
     pub fn add_all(
         netlink: &Netlink,
         connections: &[Connection],
@@ -206,10 +211,7 @@ impl Connection {
                 );
             }
 
-            let errors = netlink
-                .send_batch(&requests)?
-                .into_iter()
-                .filter(|(_, error)| error.kind() != ErrorKind::AlreadyExists);
+            let errors = netlink.send_batch(&requests)?.into_iter();
             rejected.extend(errors.filter_map(|(index, error)| Some((*batch.get(index)?, error))));
         }
         Ok(rejected)

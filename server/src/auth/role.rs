@@ -69,7 +69,7 @@ const RPC_PERMISSIONS: &[(&str, Permission, &[&str])] = &[
     (
         "holdfast.v1.Gateway",
         Permission::Role(Role::Viewer),
-        &["Describe", "ExplainPod"],
+        &["Describe", "ExplainPod", "ExplainPort"],
     ),
     (
         "holdfast.v1.Ledger",

@@ -401,4 +401,34 @@ impl gateway_server::Gateway for GatewayService {
             .await?;
         Ok(Response::new(v1::ExplainPodResponse { pod: Some(pod) }))
     }
+
+    async fn explain_port(
+        &self,
+        request: Request<v1::ExplainPortRequest>,
+    ) -> Result<Response<v1::ExplainPortResponse>, Status> {
+        let v1::ExplainPortRequest { address, port } = request.into_inner();
+        let refuse = |field: &str, value: String, allowed: &str| {
+            invalid(Invalid {
+                field: field.to_owned(),
+                value,
+                allowed: allowed.to_owned(),
+            })
+        };
+        let Ok(address) = address.parse::<IpAddr>() else {
+            return Err(refuse("address", address, "an IP address"));
+        };
+        let Ok(port @ 1..) = u16::try_from(port) else {
+            return Err(refuse("port", port.to_string(), "1 to 65535"));
+        };
+
+        if self.gateway.is_err() {
+            return Ok(Response::new(v1::ExplainPortResponse {
+                text: "the egress gateway is off, so Holdfast gives out no source ports".to_owned(),
+                ..v1::ExplainPortResponse::default()
+            }));
+        }
+        let source = (address.to_canonical(), port).into();
+        let explained = self.query_term_task(|answer| Event::ExplainPort { source, answer });
+        Ok(Response::new(explained.await?))
+    }
 }

@@ -695,7 +695,7 @@
       panel: BGP sessions
     - name: gateway_traffic_faults
       help: Egress IPs by their worst measured fault, as in the condition TrafficPasses
-      labels: {reason: [NoRules, Dropped, Misdirected, PortsExhausted, AgentMissing, Filtered, Unanswered]}
+      labels: {reason: [NoRules, Dropped, Misdirected, PortsExhausted, AwaitingPorts, AgentMissing, Filtered, Unanswered]}
       panel: Traffic faults
     - name: gateway_failover_blocked
       help: 1 on the leader while too few witnesses respond for any egress IP to fail over
@@ -733,7 +733,7 @@
         holdfast_gateway_traffic_faults{reason="Unanswered"}: [2, 2]
     - name: HoldfastEgressTrafficDegraded
       severity: warning
-      expr: sum by (namespace) (holdfast_gateway_traffic_faults{reason=~"PortsExhausted|AgentMissing|Filtered|Unanswered"}) > 0
+      expr: sum by (namespace) (holdfast_gateway_traffic_faults{reason=~"PortsExhausted|AwaitingPorts|AgentMissing|Filtered|Unanswered"}) > 0
       for: 10m
       summary: "Some connections of {{ $value }} egress IP(s) fail."
       remedy: Read the Egress's TrafficPasses condition. The cause may be a server, a NetworkPolicy or one busy Pod.
@@ -801,8 +801,8 @@
       labels: {step: [steered, tunnelled, arrived, left, answered]}
       panel: New connections
     - name: agent_egress_dropped_packets_total
-      help: Packets dropped to keep them from leaving with the wrong source IP
-      labels: {reason: [unplaced, unknown, stray, misdirected, untracked]}
+      help: Packets dropped to keep them from leaving with the wrong source IP or port
+      labels: {reason: [unplaced, unknown, stray, misdirected, untracked, collided, uncertified]}
       panel: Dropped packets
     - name: agent_egress_unknown_pod_packets_total
       help: Packets of unidentified Pods that left the cluster after five minutes without an agent

@@ -1,6 +1,7 @@
 //! The limits that users can reach, from the constants that enforce them.
 
-use holdfast_api::gateway::{HAND_OVER_MAX, PORT_DEPTH_MAX};
+use holdfast_api::gateway::HAND_OVER_MAX;
+use holdfast_api::ports::PORT_DEPTH_MAX;
 use holdfast_k8s_manifests as manifests;
 use holdfast_k8s_objects::crds;
 use holdfast_k8s_status as status;

@@ -38,11 +38,22 @@ pub struct NodeObject {
     pub is_out_of_service: bool,
 }
 
-/// Each IP belongs to one Egress, which selects one Pod on each Node.
+/// The Pods of an Egress that come and go.
+#[derive(Clone, Copy, Default)]
+pub struct Workers {
+    pub count: u16,
+    /// How often they were replaced.
+    pub generation: u32,
+    /// By how many places their IPs were rotated.
+    pub shift: u16,
+}
+
+/// Each IP belongs to one Egress, which selects one Pod on each Node, and its workers.
 pub struct Api {
     pub nodes: Vec<NodeObject>,
     /// For each IP, how often its Egress and its Pods were replaced by others.
     pub generations: [u8; IPS as usize],
+    workers: [Workers; IPS as usize],
     pub status: BTreeMap<(Name, IpAddr), Realisation>,
     pub floating_reports: FloatingReports,
     pub has_changed: bool,
@@ -58,6 +69,7 @@ impl Api {
         Api {
             nodes,
             generations: Default::default(),
+            workers: Default::default(),
             status: BTreeMap::new(),
             floating_reports: FloatingReports::new(),
             has_changed: true,
@@ -69,6 +81,34 @@ impl Api {
     pub fn edit_node(&mut self, number: usize) -> &mut NodeObject {
         self.has_changed = true;
         &mut self.nodes[number]
+    }
+
+    pub fn edit_workers(&mut self, ip: u8) -> &mut Workers {
+        self.has_changed = true;
+        &mut self.workers[usize::from(ip)]
+    }
+
+    /// They run on the first Node.
+    fn list_workers(&self, ip: u8) -> impl Iterator<Item = (IpAddr, PodAddress)> {
+        let Workers {
+            count,
+            generation,
+            shift,
+        } = self.workers[usize::from(ip)];
+        let of_egress = self.generations[usize::from(ip)];
+        let node = self.list_nodes().next().filter(|_| !self.is_of_policy(ip));
+
+        (0..count).filter_map(move |number| {
+            let (place, node, _) = node.clone()?;
+            let [high, low] = ((number + shift) % count).to_be_bytes();
+            let pod = PodAddress {
+                node,
+                uid: format!("w{ip}-{of_egress}-{place}-{generation}-{number}").into(),
+                egress: Some(self.egress_name(ip)),
+                ..PodAddress::default()
+            };
+            Some(([11 + ip, of_egress, 16 * place + high, low].into(), pod))
+        })
     }
 
     /// The first call creates the StatefulSet, and lets the pool opt in.
@@ -162,6 +202,7 @@ impl Api {
         };
         pods.filter(|(.., ip)| !self.is_of_policy(*ip))
             .map(pod)
+            .chain((0..IPS).flat_map(|ip| self.list_workers(ip)))
             .chain(self.floating.list_addresses())
             .collect()
     }
@@ -174,7 +215,11 @@ impl Api {
             .map(|it| (*it, None))
             .collect();
         for (address, pod) in self.list_pods() {
-            if pods.remove(&address).is_none() {
+            pods.remove(&address);
+            if known
+                .and_then(|known| known.get(&address))
+                .is_none_or(|it| it.uid != pod.uid)
+            {
                 pods.insert(address, Some(pod));
             }
         }

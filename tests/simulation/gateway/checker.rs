@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Instant;
 
 use crate::gate_checker::GateChecker;
 use crate::machine::Machine;
@@ -25,7 +26,7 @@ pub struct Checker {
 
 impl Checker {
     /// Returns the first violation.
-    pub fn find_violation(&mut self, machines: &[Machine]) -> Option<String> {
+    pub fn find_violation(&mut self, machines: &[Machine], now: Instant) -> Option<String> {
         let mut hosts = BTreeMap::new();
         for (number, machine) in machines.iter().enumerate() {
             let name = &machine.name;
@@ -49,7 +50,7 @@ impl Checker {
                     return Some(format!("{name} gives a Pod another Egress's IP: {route}"));
                 }
 
-                if let Some(violation) = self.ports.check_host(machine, ip) {
+                if let Some(violation) = self.ports.check_host(machine, ip, now) {
                     return Some(violation);
                 }
             }

@@ -24,6 +24,14 @@ impl GatewayProbes {
         self.lost_since = is_lost.then(|| self.lost_since.unwrap_or(now));
     }
 
+    /// Whether the agent has noticed a change since its last report.
+    pub fn has_news(&self, now: Instant) -> bool {
+        match self.lost_since {
+            Some(at) => self.has_answer == Some(true) && now >= at + NOTICE_TIME,
+            None => self.has_answer == Some(false),
+        }
+    }
+
     /// Puts the result into a report. Only a current agent has `mappings`, and probes at once for
     /// each new one.
     pub fn fill_report(

@@ -17,7 +17,6 @@ use crate::controller::ControllerFault;
 use crate::floating::{LONG_WAIT, LONGEST_WAIT};
 use crate::floating_set::FloatingSet;
 use crate::machine::{FloatingLease, NodeFault, StopCause};
-use crate::ports::{Disturbance, Failovers};
 use crate::world::World;
 
 const ROUNDS: usize = 4;
@@ -58,6 +57,12 @@ enum Event {
     Pin(u8, usize),
     Cordon(usize),
     ReplaceEgress(u8),
+    /// So many further Pods use an IP.
+    Scale(u8, u16),
+    /// Those are replaced by others with the same IPs.
+    Rollout(u8),
+    /// They get each other's IPs, as after a reboot.
+    Renumber(u8),
     /// The agent restarts, and its successor lacks witnesses or not.
     Upgrade(usize, bool),
     Controller(ControllerFault, u64),
@@ -87,32 +92,6 @@ enum Event {
     Reconfigure(usize, FloatingLease, u64),
 }
 
-impl Event {
-    fn rate_disturbance(self) -> Disturbance {
-        use ControllerFault::{NoLeader, NoQuorum, Paused, Stalled};
-        match self {
-            Event::ReplaceEgress(_)
-            | Event::Controller(NoLeader | NoQuorum | Paused, _)
-            | Event::LeaderChange(_)
-            | Event::LeaseChange(_)
-            | Event::Partition(..)
-            // Every move to this Node loses its flows.
-            | Event::Node(_, NodeFault::ConntrackFull, _) => Disturbance::BeyondPromise,
-            Event::Node(_, NodeFault::PoolUnserved | NodeFault::GatewayLost, _) => Disturbance::Harmless,
-            Event::Controller(Stalled, _)
-            | Event::Node(..)
-            | Event::Crash(..)
-            | Event::PowerCut(..)
-            | Event::Stop(..)
-            | Event::WipeRunDirectory(..)
-            | Event::Reconfigure(..)
-            | Event::DeleteNode(_)
-            | Event::OutOfService(_) => Disturbance::OneFailover,
-            _ => Disturbance::Harmless,
-        }
-    }
-}
-
 fn choose_stop_cause(number: u64) -> StopCause {
     match number % 3 {
         0 => StopCause::FailedProbe,
@@ -139,14 +118,13 @@ struct History {
     damage: Damage,
     /// Whether some agents may run without witnesses.
     may_lack_witnesses: bool,
-    /// Whether some Nodes hand over only a few flows, so that each move may be a failover.
-    has_small_hand_overs: bool,
+    /// Whether the ledger has had all port certificates.
+    has_stored_ports: bool,
 }
 
 pub struct Outcome {
     /// Of all messages.
     pub digest: u64,
-    pub failovers: Failovers,
 }
 
 pub fn run_history(seed: u64, workload: Workload) -> Outcome {
@@ -158,6 +136,7 @@ pub fn run_history(seed: u64, workload: Workload) -> Outcome {
     for _ in 0..ROUNDS {
         history.begin_round();
         if history.draw(3) == 0 {
+            history.change_workers();
             history.strike_one_host();
         } else {
             history.run_overlapping_events();
@@ -168,7 +147,6 @@ pub fn run_history(seed: u64, workload: Workload) -> Outcome {
 
     Outcome {
         digest: history.world.network.digest(),
-        failovers: history.world.checker.ports.failovers,
     }
 }
 
@@ -215,7 +193,7 @@ impl History {
             workload,
             damage: Damage::default(),
             may_lack_witnesses,
-            has_small_hand_overs,
+            has_stored_ports: version == NEWEST,
         }
     }
 
@@ -246,8 +224,6 @@ impl History {
         self.damage = Damage::default();
         self.update_healthy_nodes();
         self.world.watch_floating_ips();
-
-        self.world.checker.ports.record_recovery();
         self.world.run_for(1);
     }
 
@@ -267,14 +243,10 @@ impl History {
                 );
             }
             2 => {
-                // A planned move whose import fails is one failover.
+                // A planned move whose import fails.
                 for node in 0..self.world.machines.len() {
                     self.world.add_fault(node, NodeFault::ConntrackFull, 8_000);
                 }
-                self.world
-                    .checker
-                    .ports
-                    .record_disturbance(Disturbance::OneFailover);
                 self.run_event(Event::Drain(host));
                 self.world.run_for(8_000);
             }
@@ -340,6 +312,7 @@ impl History {
             let kind = kinds[self.world.network.random.random_range(0..kinds.len())];
             let event = self.draw_event(kind);
             self.run_event(event);
+            self.change_workers();
             if self.world.api.floating.exists && self.draw(3) > 0 {
                 let delay = self.draw(300);
                 self.world.run_for(delay);
@@ -359,6 +332,19 @@ impl History {
             let rest = self.draw(LONG_WAIT + 10_000);
             self.world.run_for(rest);
         }
+    }
+
+    /// Pods come and go, so that blocks are divided and pass to others.
+    fn change_workers(&mut self) {
+        let random = &mut self.world.network.random;
+        let ip = random.random_range(0..IPS);
+        let event = match random.random_range(0..8_u8) {
+            0 | 1 => Event::Scale(ip, random.random_range(0..12)),
+            2 => Event::Rollout(ip),
+            3 => Event::Renumber(ip),
+            _ => return,
+        };
+        self.run_event(event);
     }
 
     /// Takes the agent from a Pod with a floating IP, or changes its options.
@@ -503,6 +489,9 @@ impl History {
                 world.api.generations[usize::from(ip)] += 1;
                 world.api.has_changed = true;
             }
+            Event::Scale(ip, pods) => world.api.edit_workers(ip).count = pods,
+            Event::Rollout(ip) => world.api.edit_workers(ip).generation += 1,
+            Event::Renumber(ip) => world.api.edit_workers(ip).shift += 1,
             Event::Upgrade(node, lacks_witnesses) => {
                 world.machines[node].lacks_witnesses = lacks_witnesses;
                 world.machines[node].terminate_agent(true, &mut world.network);
@@ -583,25 +572,16 @@ impl History {
         self.run_event(trouble);
     }
 
-    fn record_disturbance(&mut self, disturbance: Disturbance) {
-        let ports = &mut self.world.checker.ports;
-        ports.record_disturbance(disturbance);
-
-        // Any event may cause a planned move, or the return of a pinned IP.
-        if self.has_small_hand_overs {
-            ports.record_disturbance(Disturbance::OneFailover);
-        }
-    }
-
     fn record_damage(&mut self, event: Event) {
-        self.record_disturbance(event.rate_disturbance());
-
         let damage = &mut self.damage;
         match event {
             Event::Drain(_)
             | Event::Pin(..)
             | Event::Cordon(_)
             | Event::ReplaceEgress(_)
+            | Event::Scale(..)
+            | Event::Rollout(_)
+            | Event::Renumber(_)
             | Event::EndRollbackWindow
             | Event::TroubledMove(..)
             | Event::Rebalance
@@ -676,6 +656,7 @@ impl History {
 
     /// The replicas lose their data, and are restored or reinstalled.
     fn restore(&mut self) {
+        self.has_stored_ports = false;
         let backup = (self.draw(4) > 0).then(|| self.backup.clone());
         let outage = self.draw(8_000);
         let import = self.draw(12_000);
@@ -718,7 +699,6 @@ impl History {
                 && !std::mem::replace(&mut self.world.machines[node].is_deselected, true)
             {
                 self.record_damage(Event::Upgrade(node, false));
-                self.record_disturbance(Disturbance::OneFailover);
                 self.world.machines[node].terminate_agent(true, &mut self.world.network);
                 deselected.push(node);
                 left -= 1;
@@ -730,8 +710,6 @@ impl History {
 
     /// Ends all faults, and undoes what the operator has done to Nodes.
     fn recover(&mut self) {
-        self.record_disturbance(Disturbance::Harmless);
-
         let world = &mut self.world;
         world.log_event(&"recovery");
         // Only an agent that has not rebooted can tell a restored leader that its
@@ -780,6 +758,10 @@ impl History {
             u64::try_from(self.world.controller.options.lease.as_millis()).expect("it is seconds");
         self.world
             .expect_within(2 * lease + 3_000, "a failover", World::hosts_all_ips);
+        if self.has_stored_ports {
+            self.world.run_for(1_000);
+            self.world.expect_udp(0);
+        }
         self.world.expect_stranded_pods(0);
 
         for ordinal in 0..FloatingSet::REPLICAS {

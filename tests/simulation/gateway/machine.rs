@@ -139,7 +139,7 @@ impl Machine {
 
     /// Whether its kernel lets an IP out, and has the NAT rules for it.
     pub fn hosts_ip(&self, ip: IpAddr) -> bool {
-        self.passing_ips().contains(&ip) && self.boot.conntrack.shared_block(ip).is_some()
+        self.passing_ips().contains(&ip) && self.boot.conntrack.read_version(ip).is_some()
     }
 
     pub fn programmed_floating_ips(&self) -> Option<Vec<v1::FloatingIp>> {
@@ -248,6 +248,9 @@ impl Machine {
         };
         if process.is_timer_due(now) {
             self.stimulate(Stimulus::Timer, network);
+        }
+        if self.gateway.has_news(now) {
+            self.stimulate(Stimulus::HealthChanged, network);
         }
         if Some(now) >= self.next_probe {
             self.next_probe = Some(now + Duration::from_secs(1));

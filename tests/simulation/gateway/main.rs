@@ -36,25 +36,18 @@ mod long_lease;
 mod machine;
 mod moves;
 mod network;
+mod port_scenarios;
 mod ports;
 mod reboots;
 mod scenarios;
 mod stops;
 mod world;
 
-use std::io::Write;
 use std::panic::catch_unwind;
 use std::thread;
 
 use history::{Workload, run_history};
 use parking_lot::Mutex;
-use ports::Failovers;
-
-/// The share of failovers that must be within the promise on shared ports. The others follow
-/// another fault or a leader change.
-const CHECKED_PERCENT_MIN: usize = 20;
-/// With fewer histories, the share says little.
-const HISTORIES_MIN: u64 = 40;
 
 fn read_variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
@@ -62,12 +55,12 @@ fn read_variable(name: &str, default: u64) -> u64 {
 
 #[test]
 fn random_histories_keep_ips_exclusive_leases_alive_and_failover_working() {
-    run_histories("Egresses", |_| Workload::Egresses);
+    run_histories(|_| Workload::Egresses);
 }
 
 #[test]
 fn random_histories_keep_floating_ips_with_their_pods() {
-    run_histories("floating IPs", |seed| {
+    run_histories(|seed| {
         if seed.is_multiple_of(7) {
             Workload::WithShortLeases
         } else {
@@ -76,18 +69,13 @@ fn random_histories_keep_floating_ips_with_their_pods() {
     });
 }
 
-fn run_histories(title: &str, choose_workload: fn(u64) -> Workload) {
+fn run_histories(choose_workload: fn(u64) -> Workload) {
     let first = read_variable("HOLDFAST_SEED", 1);
     let histories = read_variable("HOLDFAST_HISTORIES", 48);
     let seeds = Mutex::new(first..first + histories);
     let take_seed = || seeds.lock().next();
-    let failovers = Mutex::new(Failovers::default());
-    let has_failed = |seed: &u64| {
-        let outcome = catch_unwind(|| run_history(*seed, choose_workload(*seed)));
-        outcome
-            .map(|outcome| *failovers.lock() += outcome.failovers)
-            .is_err()
-    };
+    let has_failed =
+        |seed: &u64| catch_unwind(|| run_history(*seed, choose_workload(*seed))).is_err();
     let find_failures = || {
         std::iter::from_fn(take_seed)
             .filter(has_failed)
@@ -106,20 +94,6 @@ fn run_histories(title: &str, choose_workload: fn(u64) -> Workload) {
         failed.is_empty(),
         "repeat each of {failed:?} with HOLDFAST_HISTORIES=1 HOLDFAST_SEED=SEED"
     );
-
-    // The test harness would hide what `println!` prints.
-    let Failovers { all, checked } = failovers.into_inner();
-    let percent = 100 * checked / all.max(1);
-    let summary =
-        format!("{title}: the ports were checked in {checked} of {all} failovers ({percent} %)");
-    writeln!(std::io::stdout(), "{summary}").expect("writes");
-    if histories >= HISTORIES_MIN {
-        assert!(
-            all as u64 >= histories,
-            "each history loses a host: {summary}"
-        );
-        assert!(percent >= CHECKED_PERCENT_MIN, "{summary}");
-    }
 }
 
 #[test]

@@ -1,52 +1,27 @@
-//! Opens UDP flows on shared ports, and checks the manual's promise: a flow's port goes to no other
-//! Pod in the flow's first failover, under one leader and with current agents.
+//! Opens UDP flows of every Pod, and checks that no host could give one's tuple to another Pod. The
+//! server goes on sending to it, whatever has become of its Pod.
 //!
-//! Only the test can put a flow beyond that promise, with [`PortChecker::record_disturbance`].
-//! Nothing that the leader or an agent does or knows exempts one. A scenario records none, so it
-//! requires more than the promise.
+//! The only exemption is an IP that no Node has hosted for two minutes.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::ops::AddAssign;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
 
-use holdfast_api::gateway::is_in_block;
+use holdfast_api::ports::TUPLE_LIFETIME;
 use holdfast_statemachine::Name;
 
 use crate::machine::Machine;
 
-/// How many flows each host of an IP gets.
-const FLOWS_PER_HOST: usize = 2;
-
-/// What something that the test does to the cluster means for the promise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Disturbance {
-    /// It makes no IP lose its flows.
-    Harmless = 0,
-    /// It can make an IP lose them once.
-    OneFailover = 1,
-    /// It can do so twice, or it changes the leader, or replaces an Egress.
-    BeyondPromise = 2,
-}
-
-/// The changes of host that have lost flows, and those in which a flow had the promise.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Failovers {
-    pub all: usize,
-    pub checked: usize,
-}
-
-impl AddAssign for Failovers {
-    fn add_assign(&mut self, other: Failovers) {
-        self.all += other.all;
-        self.checked += other.checked;
-    }
-}
+/// How often the server sends what is due.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 struct Flow {
     source: SocketAddr,
-    pod: IpAddr,
-    /// The sum of the disturbances whose effects had ended when it was opened.
-    settled: u32,
+    uid: String,
+    interval: Duration,
+    next_datagram: Instant,
+    /// When the server stops, if it does.
+    end: Option<Instant>,
     is_lost: bool,
 }
 
@@ -54,96 +29,117 @@ struct Flow {
 #[derive(Default)]
 pub struct Server {
     flows: Vec<Flow>,
-    /// The Node and the set of shared ports on which the last flows were opened.
-    host: Option<(Name, u32)>,
-    /// How many flows a host has lacked.
+    /// The last host, the version of its rules, and when it was checked.
+    host: Option<(Name, u64, Instant)>,
+    /// The Pods that have opened flows on it.
+    served: BTreeSet<String>,
+    /// How many flows a host has lacked, although their Pod still ran.
     pub lost: usize,
-}
-
-impl Server {
-    pub fn shared_block(&self) -> u32 {
-        self.host.as_ref().expect("the IP has flows").1
-    }
+    /// Whether the host listens, and how many of its Pods have got no port.
+    pub is_listening: bool,
+    pub waiting: usize,
 }
 
 #[derive(Default)]
 pub struct PortChecker {
     /// The IPs that have flows.
     pub servers: BTreeMap<IpAddr, Server>,
-    pub failovers: Failovers,
-    /// The sum of all disturbances, and its value when the cluster last had recovered.
-    disturbances: u32,
-    settled: u32,
-    opened: u32,
+    opened: usize,
 }
 
 impl PortChecker {
-    /// From now on, each host of the IP gets flows. Servers stop sending to the lost ones.
+    /// From now on, the IP's Pods open flows on each host.
     pub fn start_flows(&mut self, ip: IpAddr) {
         let server = self.servers.entry(ip).or_default();
-        server.flows.retain(|flow| !flow.is_lost);
+        server.served.clear();
         server.lost = 0;
-
-        if let Some((node, _)) = &mut server.host {
-            *node = Name::default();
-        }
-    }
-
-    pub fn record_disturbance(&mut self, disturbance: Disturbance) {
-        self.disturbances += disturbance as u32;
-    }
-
-    /// Call when no disturbance can have any further effect.
-    pub fn record_recovery(&mut self) {
-        self.settled = self.disturbances;
-
-        let ips: Vec<IpAddr> = self.servers.keys().copied().collect();
-        for ip in ips {
-            self.start_flows(ip);
-        }
     }
 
     /// Call whenever the machine passes the IP. Returns a violation.
-    pub fn check_host(&mut self, machine: &Machine, ip: IpAddr) -> Option<String> {
+    pub fn check_host(&mut self, machine: &Machine, ip: IpAddr, now: Instant) -> Option<String> {
         let conntrack = &machine.boot.conntrack;
-        let block = conntrack.shared_block(ip).filter(|block| *block != 0)?;
+        let version = conntrack.read_version(ip)?;
         let server = self.servers.get_mut(&ip)?;
-        let has_promise = |flow: &Flow| self.disturbances - flow.settled <= 1;
 
-        let mut newly_lost = Vec::new();
-        for flow in server.flows.iter_mut().filter(|flow| !flow.is_lost) {
-            flow.is_lost = conntrack.find_pod(flow.source) != Some(flow.pod);
-            newly_lost.extend(flow.is_lost.then(|| has_promise(flow)));
+        let is_listening = conntrack.is_listening(ip, now);
+        let mut has_changed =
+            std::mem::replace(&mut server.is_listening, is_listening) != is_listening;
+        match &server.host {
+            Some((node, checked_version, at)) => {
+                let is_same = *node == machine.name && version >= *checked_version;
+                has_changed |= !is_same || version != *checked_version || server.served.is_empty();
+                if !has_changed && now < *at + CHECK_INTERVAL {
+                    return None;
+                }
+
+                if !is_same {
+                    server.served.clear();
+                }
+                if now >= *at + TUPLE_LIFETIME {
+                    server.flows.clear();
+                }
+            }
+            None => has_changed = true,
         }
-        server.lost += newly_lost.len();
-        self.failovers.all += usize::from(!newly_lost.is_empty());
-        self.failovers.checked += usize::from(newly_lost.contains(&true));
+        server.host = Some((machine.name.clone(), version, now));
 
-        // A busy Pod can get any port of the set that the host has no flow for.
+        // Otherwise only a timeout changes a flow's fate, which its next datagram shows.
+        let pods = if has_changed {
+            conntrack.list_pods(ip)
+        } else {
+            BTreeMap::new()
+        };
         server
             .flows
-            .retain(|flow| !flow.is_lost || has_promise(flow));
-        let mut lost = server.flows.iter().filter(|flow| flow.is_lost);
-        if let Some(flow) = lost.find(|flow| is_in_block(flow.source.port(), block)) {
-            return Some(format!(
-                "{} may give a Pod the replies to {}, which are for another",
-                machine.name, flow.source
-            ));
+            .retain(|flow| flow.end.is_none_or(|end| now < end));
+        for flow in server
+            .flows
+            .iter_mut()
+            .filter(|it| has_changed || now >= it.next_datagram)
+        {
+            if let Some(rival) = conntrack.find_rival(flow.source, &flow.uid, now) {
+                let Flow { source, uid, .. } = flow;
+                return Some(format!(
+                    "{} may give {rival} the replies to {source}, which are for {uid}",
+                    machine.name
+                ));
+            }
+
+            if !flow.is_lost && conntrack.find_pod(flow.source, now).is_none() {
+                flow.is_lost = true;
+                server.lost += usize::from(pods.contains_key(&flow.uid));
+            }
+            if now >= flow.next_datagram {
+                conntrack.receive(flow.source, now);
+                flow.next_datagram = now + flow.interval;
+            }
         }
 
-        let host = Some((machine.name.clone(), block));
-        if server.host != host || !newly_lost.is_empty() {
-            server.host = host;
-            for _ in 0..FLOWS_PER_HOST {
-                self.opened += 1;
-                let pod = IpAddr::from(Ipv4Addr::from_bits(self.opened));
-                server.flows.push(Flow {
-                    source: conntrack.open_connection(pod, ip)?,
-                    pod,
-                    settled: self.settled,
-                    is_lost: false,
-                });
+        if has_changed {
+            server.waiting = 0;
+        }
+        for (uid, pod) in pods {
+            if server.served.contains(&uid) {
+                continue;
             }
+            self.opened += 1;
+            let sources = conntrack.open_flows(pod, ip, self.opened * 7_919, now);
+            if sources.is_empty() {
+                server.waiting += 1;
+                continue;
+            }
+
+            let interval = Duration::from_secs([1, 7, 25][self.opened % 3]);
+            let is_endless = self.opened.is_multiple_of(2);
+            server.flows.extend(sources.into_iter().map(|source| Flow {
+                source,
+                uid: uid.clone(),
+                interval,
+                next_datagram: now + interval,
+                end: (!is_endless).then_some(now + Duration::from_mins(1)),
+                is_lost: false,
+            }));
+            server.served.insert(uid);
         }
         None
     }

@@ -45,7 +45,7 @@ fn an_upgrade_with_the_leader_interrupts_nothing_however_long_its_successor_list
 #[test]
 fn a_shutdown_hands_its_connections_over() {
     for offset in (0..1_000).step_by(50) {
-        let (mut world, block) = start_with_flows(3);
+        let mut world = start_with_flows(3);
         world.run_for(offset);
 
         // The release arrives before the ledger has the next Node.
@@ -56,27 +56,27 @@ fn a_shutdown_hands_its_connections_over() {
         world.run_for(1_000);
 
         let server = world.read_server();
-        assert_eq!((server.lost, server.shared_block()), (0, block), "{offset}");
+        assert_eq!((server.lost, server.is_listening), (0, false), "{offset}");
     }
 }
 
 /// The Node has the leader's Pod too.
 #[test]
 fn a_shutdown_with_the_leader_waits_neither_for_the_list_nor_for_a_restart_lease() {
-    let (mut world, block) = start_with_flows(3);
+    let mut world = start_with_flows(3);
     world.add_fault(HOLDER, NodeFault::Down, FOREVER);
     world.stop_with_leader(HOLDER, false, (ControllerFault::Listing, 6_000));
 
     world.expect_within(2_500, "the move", |it| it.is_passing(0) || it.is_passing(1));
     world.run_for(8_000);
-    let server = world.read_server();
-    assert_eq!((server.lost, server.shared_block()), (0, block));
+    assert_eq!(world.read_server().lost, 0);
+    world.expect_udp(0);
 }
 
 #[test]
 fn a_stopping_agent_gets_no_ip() {
     for is_pod_deleted in [false, true] {
-        let (mut world, _) = start_with_flows(3);
+        let mut world = start_with_flows(3);
         world.checker.kept_ip = Some((egress_ip(0), HOLDER));
         world.add_fault(NEXT, NodeFault::Down, FOREVER);
         world.impair_controller(ControllerFault::ApiDown, 2_000);

@@ -98,7 +98,7 @@ impl World {
         for round in 0..1_000 {
             self.checker.gates.observe(&self.api, &self.machines, now);
             self.record_policy_ip_hosts();
-            if let Some(violation) = self.checker.find_violation(&self.machines) {
+            if let Some(violation) = self.checker.find_violation(&self.machines, now) {
                 self.fail(&violation);
             }
             self.controller.run_leader(

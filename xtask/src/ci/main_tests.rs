@@ -45,6 +45,7 @@ pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
             "operation::an_upgrade_moves_nothing",
             "paths::no_frame_leaves_without_a_lease",
             "ports::no_pod_receives_the_traffic_of_another",
+            "replies::a_new_pod_gets_no_tuple",
             "restore::an_old_backup",
             "rollouts::a_healthy_cluster_logs_no_warning",
             "stored::a_member_below_the_floor",

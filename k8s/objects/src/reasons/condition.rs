@@ -125,6 +125,8 @@ reasons! {
     MISDIRECTED = "Misdirected";
     /// An egress IP has no source port left for a server.
     PORTS_EXHAUSTED = "PortsExhausted";
+    /// After a failover, some Pods have no UDP source ports yet.
+    AWAITING_PORTS = "AwaitingPorts";
     /// A ready Node has selected Pods, and no agent.
     AGENT_MISSING = "AgentMissing";
     /// A Pod lies outside all exempt ranges.

@@ -178,6 +178,12 @@ conditions:
   - condition: TrafficPasses
     object: Egress
     status: "False"
+    reason: AwaitingPorts
+    meaning: After a failover, the Pods that the message names can open no UDP flow yet.
+    remedy: Wait for [two minutes](../reference/egress-gateway.md#udp-after-a-failover).
+  - condition: TrafficPasses
+    object: Egress
+    status: "False"
     reason: AgentMissing
     meaning: A ready Node has selected Pods but no agent, so they may leave with its IP. Once their egress IP has moved, they have no way out, and `IPAssigned` is false too.
     remedy: Run the agent there. This is normal for a moment after a Node fails.

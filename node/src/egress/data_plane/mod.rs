@@ -42,7 +42,7 @@ use super::gateways::Gateways;
 use super::identity::{Identifier, LocalPods};
 use super::moved_ips::MovedIps;
 use super::options::GatewayOptions;
-use super::ruleset::{ANSWERED, INET};
+use super::ruleset::{ANSWERED, INET, UNMATCHED};
 use super::saved_routes::SavedRoutes;
 use super::state::State;
 use super::status::{DataPlaneStatus, OrderId, Reporter};
@@ -123,6 +123,8 @@ pub struct DataPlane {
     /// Whether the last pass got as far as writing the rules.
     has_rules: bool,
     last_flush: Option<Instant>,
+    /// COMPAT(0.7.0): when the agent last had the tables or the routes of that release.
+    upgraded_at: Option<Instant>,
     /// The next pass reports these with the Node's health.
     drops: Drops,
 
@@ -155,7 +157,7 @@ impl DataPlane {
         state: Arc<State>,
         run_dir: &Path,
         cold_start: ColdStart,
-        mut claims: Claims,
+        claims: Claims,
         Channels { statuses, events }: Channels,
     ) -> io::Result<DataPlane> {
         let route = Netlink::open_route()?;
@@ -178,7 +180,6 @@ impl DataPlane {
         if !inherited.is_empty() && !has_closed {
             state.readings().has_inherited = true;
             routes = saved_routes.load();
-            claims.inherit_shared_ports(&routes);
         }
         // COMPAT(0.7.0): after a rollback, that agent would take its old ties for current ones.
         files::remove_if_exists(&run_dir.join("routes/floating"))?;
@@ -193,12 +194,21 @@ impl DataPlane {
             let measured =
                 move |measurements| drop(events.send(Event::Measured(Box::new(measurements))));
             let monitor = spawn_monitor(node.clone(), state.clone(), measured)?;
-            forwarder = Some(Forwarder::new(state.clone(), monitor, &inherited, &routes));
+            forwarder = Some(Forwarder::new(
+                Commands::open()?,
+                state.clone(),
+                monitor,
+                &inherited,
+                &routes,
+            ));
         }
         state.readings().only_hosts_ips = forwarder.is_none();
         state.readings().routes = routes;
 
-        let reporter = Reporter::new(statuses, state.clone());
+        let is_upgrading = !inherited.is_empty() && !inherited.has_chain(UNMATCHED);
+        let mut reporter = Reporter::new(statuses, state.clone());
+        reporter.next.report.is_upgrading = is_upgrading;
+
         let mut plane = DataPlane {
             node,
             options,
@@ -221,6 +231,7 @@ impl DataPlane {
             has_removed_peer: false,
             has_rules: false,
             last_flush: None,
+            upgraded_at: is_upgrading.then(Instant::now),
             drops: Drops::default(),
             network,
             links_digest: 0,

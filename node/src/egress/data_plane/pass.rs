@@ -8,6 +8,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Instant;
 
+use holdfast_api::ports::TUPLE_LIFETIME;
 use tracing::{debug, info};
 
 use super::DataPlane;
@@ -19,7 +20,7 @@ use crate::egress::forwarder::Forwarder;
 use crate::egress::options::GatewayOptions;
 use crate::egress::plan::Plan;
 use crate::egress::routing::Routing;
-use crate::egress::tables;
+use crate::egress::{hand_over, tables};
 use crate::netlink::bridge_ports;
 use crate::netlink::conntrack::Connection;
 use crate::netlink::network::Network;
@@ -40,6 +41,7 @@ impl DataPlane {
     }
 
     fn run_steps(&mut self, options: &GatewayOptions, orders: &mut DesiredState) -> io::Result<()> {
+        self.report_upgrade(orders);
         self.release_unassigned(orders);
         self.suspend_without_lease(orders)?;
         self.read_network(&orders.list_node_ips())?;
@@ -55,6 +57,17 @@ impl DataPlane {
             debug!("no leader has listed the Pods yet; keeping the inherited rules");
             self.keep_inherited_state(orders)
         }
+    }
+
+    /// COMPAT(0.7.0): that leader sends no serial.
+    fn report_upgrade(&mut self, orders: &DesiredState) {
+        if orders.has_routes && orders.ports_serial == 0 {
+            self.upgraded_at = Some(Instant::now());
+        }
+        let is_upgrading = self
+            .upgraded_at
+            .is_some_and(|at| at.elapsed() < TUPLE_LIFETIME);
+        self.reporter.next.report.is_upgrading = is_upgrading;
     }
 
     /// Releases the unassigned IPs, and reports that at once, because another Node waits for it.
@@ -75,9 +88,10 @@ impl DataPlane {
             return;
         }
 
-        let hand_overs = exported.into_iter().filter_map(|(address, connections)| {
+        let exported = hand_over::add_heard_tuples(&self.netfilter, exported);
+        let hand_overs = exported.into_iter().filter_map(|(address, known)| {
             let claim = ended.remove(&address)?;
-            let mut hand_over = claim.continuity.into_hand_over(address, &connections);
+            let mut hand_over = claim.continuity.into_hand_over(address, &known);
 
             // A floating IP leaves only when its Pod has gone, so no Node could continue them.
             if claim.is_floating {
@@ -111,6 +125,7 @@ impl DataPlane {
             if !self.leased.covers(*address) {
                 claim.interface = None;
                 claim.has_lapsed = true;
+                claim.continuity.listen_again();
             }
         }
         let network = Network::read(&self.route)?;
@@ -292,7 +307,7 @@ impl DataPlane {
     /// claims start again.
     fn program_scopes(&mut self, plan: &mut Plan, taken: &[IpAddr]) -> io::Result<()> {
         let mut has_imported = false;
-        let wanted: Vec<IpAddr> = plan.exits.keys().copied().collect();
+        let wanted: BTreeSet<IpAddr> = plan.exits.keys().copied().collect();
         if let Some(forwarder) = &mut self.forwarder {
             has_imported = forwarder.prepare_connections(
                 &self.netfilter,
@@ -303,9 +318,19 @@ impl DataPlane {
             if has_imported && !taken.is_empty() {
                 self.failpoints.stop_if_set("imported");
             }
-            forwarder.choose_ports(plan, &mut self.claims);
+            forwarder.choose_ports(plan, &self.claims);
         }
         self.write_tables(plan)?;
+
+        for (address, claim) in &mut self.claims.all {
+            if plan.exits.contains_key(address) {
+                claim.continuity.record_rules();
+            } else if wanted.contains(address) {
+                claim.continuity.listen_again();
+            } else {
+                claim.continuity.forget_connections();
+            }
+        }
 
         for address in wanted {
             if !plan.exits.contains_key(&address)

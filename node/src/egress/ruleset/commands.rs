@@ -1,15 +1,15 @@
 //! Changes of the table `inet holdfast` that need no transaction: a rule makes them when it sees a
 //! datagram of the agent. Only a process with `NET_ADMIN` or `NET_RAW` can give one its mark.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use holdfast_api::gateway::{LONG_LEASE, LONG_RESTART_LEASE};
 
-use super::INET;
+use super::{INET, heard};
 use crate::netlink::ip::{Family, octets};
 use crate::netlink::nft::Field::{self, Constant};
-use crate::netlink::nft::{Rule, SetKind, Table};
+use crate::netlink::nft::{Carrier, Rule, SetKind, Table};
 
 pub const COMMAND_MARK: u32 = 0x7600_c0de;
 pub const COMMANDS: &str = "commands";
@@ -23,6 +23,7 @@ pub(super) const MOVED: &str = "floating-moved";
 const ADMITTED_TIMEOUT: Duration = Duration::from_secs(15);
 /// The first byte after the UDP header.
 const PAYLOAD: u32 = 8;
+const OPERAND: u32 = PAYLOAD + 4;
 
 /// A timer that the agent renews, so that what depends on it ends without an agent.
 #[derive(Clone, Copy)]
@@ -53,6 +54,11 @@ pub enum Command {
     EndAdmission(IpAddr),
     SkipMapping(IpAddr),
     UseMapping(IpAddr),
+    /// Makes a tuple heard, or with the source port 0 its server crowded.
+    Remember {
+        source: SocketAddr,
+        server: SocketAddr,
+    },
 }
 
 impl Command {
@@ -64,6 +70,9 @@ impl Command {
             Command::EndAdmission(address) => [3, family(address), 0, 0],
             Command::SkipMapping(address) => [4, family(address), 0, 0],
             Command::UseMapping(address) => [5, family(address), 0, 0],
+            Command::Remember { source, .. } => {
+                [6, family(source.ip()), u8::from(source.port() == 0), 0]
+            }
         }
     }
 
@@ -74,17 +83,21 @@ impl Command {
             | Command::EndAdmission(address)
             | Command::SkipMapping(address)
             | Command::UseMapping(address) => octets(address),
+            Command::Remember { source, server } => {
+                let ports = [server, source].map(|end| end.port().to_be_bytes());
+                [octets(server.ip()), octets(source.ip()), ports.concat()].concat()
+            }
         };
         [&self.code()[..], &operand].concat()
     }
 
-    /// The rule for this command, and for all that differ only in their IP.
-    fn build_rule(self, rule: Rule) -> Rule {
-        let operand =
-            |address| Field::Transport(PAYLOAD + 4, Family::from_address(address).address_len());
+    /// The rules for this command, and for all that differ only in their operand.
+    fn build_rules(self, rule: Rule) -> Vec<Rule> {
+        let length = |address| Family::from_address(address).address_len();
+        let operand = |address| Field::Transport(OPERAND, length(address));
         let rule = rule.equals(Field::Transport(PAYLOAD, 4), self.code());
 
-        match self {
+        vec![match self {
             Command::Renew(timer) => {
                 rule.add_to_set(Constant(timer as u32), TIMERS, Some(timer.duration()))
             }
@@ -93,7 +106,13 @@ impl Command {
             // If the agent dies now, the entry is skipped until the whole map has expired.
             Command::SkipMapping(ip) => rule.add_to_set(operand(ip), MOVED, Some(LONG_LEASE * 2)),
             Command::UseMapping(ip) => rule.delete_from_set(operand(ip), MOVED),
-        }
+            Command::Remember { source, .. } => {
+                let length = length(source.ip());
+                let egress_ip = Field::Transport(OPERAND + length, length);
+                let rules = heard::remember_tuple(&rule, Carrier::Payload(OPERAND), egress_ip);
+                return rules[usize::from(source.port() == 0)..].to_vec();
+            }
+        }]
     }
 }
 
@@ -113,17 +132,25 @@ pub(super) fn add_command_chain(table: &mut Table) -> Rule {
 
     let mut rules = Vec::new();
     for timer in [Timer::Hold, Timer::FloatingMap] {
-        rules.push(Command::Renew(timer).build_rule(Rule::any()));
+        rules.extend(Command::Renew(timer).build_rules(Rule::any()));
     }
     for family in Family::BOTH {
         let any = family.default_route().addr();
-        let commands = [
-            Command::Admit,
-            Command::EndAdmission,
-            Command::SkipMapping,
-            Command::UseMapping,
-        ];
-        rules.extend(commands.map(|command| command(any).build_rule(Rule::connection(family))));
+        let remember = |port| Command::Remember {
+            source: SocketAddr::new(any, port),
+            server: SocketAddr::new(any, 0),
+        };
+
+        for command in [
+            Command::Admit(any),
+            Command::EndAdmission(any),
+            Command::SkipMapping(any),
+            Command::UseMapping(any),
+            remember(1),
+            remember(0),
+        ] {
+            rules.extend(command.build_rules(Rule::connection(family)));
+        }
     }
 
     table.add_chain(

@@ -7,11 +7,11 @@ use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, LocalIn, PreRo
 
 use super::commands::add_command_chain;
 use super::families::for_both_families;
-use super::floating;
 use super::measure::COUNT_GUEST_REPLY;
 use super::{
     ACK, ASSURED, ESTABLISHED_OR_RELATED, INET, NEW, ORIGINAL, REPLY, SELECTED, SYN, TCP_FLAGS,
 };
+use super::{floating, heard};
 use crate::egress::options::RouteClass;
 use crate::egress::plan::Plan;
 use crate::netlink::conntrack::{TCP, UDP};
@@ -125,7 +125,11 @@ impl Plan<'_> {
         table.add_chain(
             "inbound",
             None,
-            [Rule::any().jump("allowed-icmp"), Rule::any().discard()],
+            [
+                Rule::any().jump("allowed-icmp"),
+                heard::jump_if_unmatched(),
+                Rule::any().discard(),
+            ],
         );
 
         // Only Nodes may send into the tunnel, and not their Pods, which a masquerade would make
@@ -231,6 +235,7 @@ impl Plan<'_> {
                     .l4proto(TCP)
                     .has_none_of(TCP_FLAGS, SYN)
                     .discard(),
+                heard::jump_if_unmatched(),
                 Rule::any().l4proto(UDP).discard(),
             ],
         );

@@ -11,7 +11,8 @@
 //! | `identity` | check by which link a Pod's packets come and go |
 //! | `flush` | drop what escapes that check after `nft flush ruleset` |
 //! | `steer` | choose the route of a packet |
-//! | `ports` | choose source ports |
+//! | `ports`, `udp` | choose source ports |
+//! | `heard` | keep new UDP flows off the tuples of ended ones |
 //! | `snat` | apply SNAT, and check the result |
 //! | `floating` | apply DNAT to floating IPs |
 //! | `icmp_errors` | route the Node's own errors |
@@ -25,6 +26,7 @@ mod floating;
 mod floating_peers;
 mod flush;
 mod guard;
+mod heard;
 mod icmp_errors;
 mod identity;
 mod links;
@@ -33,6 +35,7 @@ mod measure;
 mod ports;
 mod snat;
 mod steer;
+mod udp;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -46,6 +49,7 @@ pub use self::floating::{FLOATING, STALLED, inbound_chain_name};
 use self::floating_peers::match_peer_traffic;
 pub use self::flush::{BRIDGE_HOOKS, INET_HOOKS};
 pub use self::guard::{MISDIRECTED, MISDIRECTED_TIMEOUT, build_reset_set};
+pub use self::heard::{CROWDED, HEARD, LISTENING, UNMATCHED, build_listening_set};
 pub use self::identity::{HOLD, PASSED, WAITING};
 pub use self::measure::{
     ANSWERED, ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, PathId,
@@ -63,7 +67,15 @@ pub const INET: TableId = TableId(NetfilterProtoFamily::Inet, "holdfast");
 pub const BRIDGE: TableId = TableId(NetfilterProtoFamily::Bridge, "holdfast");
 pub const TUNNEL: TableId = TableId(NetfilterProtoFamily::NetDev, "holdfast");
 /// The chains that count and drop. Each is named for its reason.
-pub const DROP_CHAINS: [&str; 5] = ["unplaced", "unknown", "stray", MISDIRECTED, NOTRACK_CHAIN];
+pub const DROP_CHAINS: [&str; 7] = [
+    "unplaced",
+    "unknown",
+    "stray",
+    MISDIRECTED,
+    NOTRACK_CHAIN,
+    heard::COLLIDED,
+    udp::UNCERTIFIED,
+];
 /// The one for packets that a proxy or a firewall has exempted from conntrack.
 pub const NOTRACK_CHAIN: &str = "untracked";
 /// The set of all Pods that an Egress selects, as far as they concern this Node.
@@ -171,6 +183,7 @@ impl Plan<'_> {
         self.add_steering_chains(&mut table);
         self.add_counters(&mut table);
         self.add_snat_chains(&mut table);
+        self.add_heard_chains(&mut table);
         self.add_guard_chains(&mut table);
         self.add_floating_chains(&mut table);
         self.add_identity_chains(&mut table);

@@ -3,44 +3,33 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use holdfast_api::gateway::SHARED_BLOCK;
 use netlink_packet_netfilter::nftables::InetHookNumber::PostRouting;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
 use super::families::for_both_families;
-use super::floating;
 use super::measure::{COUNT_LOCAL_REPLY, COUNT_SENT, track_bgp_connections};
-use super::ports::Translation;
+use super::ports::{Translation, UdpPolicy};
 use super::{ASSURED, DNAT, NEW, RELATED, REPLY, SELECTED, VERIFIED, accept_unselected_pods};
+use super::{floating, heard, udp};
 use crate::egress::fence;
-use crate::egress::plan::{Path, Plan, Pod, PortBlocks, Verdict};
+use crate::egress::plan::{Path, Plan, Pod, Verdict};
 use crate::netlink::ip::{Family, Networks};
 use crate::netlink::nft::Field::{self, Destination, OriginalSource, ReplyDestination, Source};
 use crate::netlink::nft::{Hook, Rule, Table};
 use crate::netlink::tunnel;
 
 fn choose_translation(address: IpAddr, pod: &Pod, path: &Path) -> Option<Translation> {
-    match path.verdict {
-        Verdict::Snat(source) if pod.is_local => Some(Translation::Local(source, path.ports)),
-        Verdict::Snat(source) => Some(Translation::Remote(source, path.ports.shared)),
-        // Only a connection's first NAT applies, so this one pre-empts the CNI's masquerade at
+    let udp = UdpPolicy::new(path.ports);
+    Some(match path.verdict {
+        Verdict::Snat(source) if path.ports.is_kept() => Translation::Kept(source),
+        Verdict::Snat(source) if pod.is_local => Translation::Local(source, path.ports.own, udp),
+        Verdict::Snat(source) => Translation::Remote(source, udp),
+        // Only a connection's first NAT applies, so these pre-empt the CNI's masquerade at
         // priority 100.
-        Verdict::Tunnel if pod.is_local => {
-            let shared = if path.ports.shared == 0 {
-                0
-            } else {
-                SHARED_BLOCK
-            };
-            Some(Translation::Local(
-                address,
-                PortBlocks {
-                    shared,
-                    ..path.ports
-                },
-            ))
-        }
-        _ => None,
-    }
+        Verdict::Tunnel if pod.is_local && path.ports.is_kept() => Translation::Kept(address),
+        Verdict::Tunnel if pod.is_local => Translation::Tunnel(address, path.ports.own),
+        _ => return None,
+    })
 }
 
 impl Plan<'_> {
@@ -86,6 +75,9 @@ impl Plan<'_> {
         }
         for translation in translations {
             translation.add_chain(table);
+        }
+        for (source, pods) in self.list_mapped_pods() {
+            udp::add_udp_chains(table, source, &pods);
         }
         self.add_full_blocks(table);
         self.add_translate_chain(table);
@@ -233,6 +225,7 @@ impl Plan<'_> {
         );
         let mut rules =
             for_both_families(|rule| rule.not_in_set(Source, "carried").goto("stray")).to_vec();
+        rules.push(heard::jump_if_new_flow());
         rules.extend(fence::match_hooked_links(&self.uplinks).map(Rule::accept));
         table.add_chain(
             "leaving",

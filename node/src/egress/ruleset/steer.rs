@@ -14,7 +14,6 @@ use super::{
     TCP_FLAGS, UNTRACKED, accept_unselected_pods, exit_chain_name, match_local_destination,
 };
 use super::{floating, identity};
-use crate::egress::cooling_ports;
 use crate::egress::options::RouteClass;
 use crate::egress::plan::{Path, Plan, Verdict};
 use crate::netlink::conntrack::TCP;
@@ -123,30 +122,14 @@ impl Plan<'_> {
                 .not_in_set(OriginalSource, "fenced")
                 .goto("stray")
         });
-        table.add_interval_set(
-            "placeholders",
-            &cooling_ports::CLIENTS.into_iter().collect(),
-        );
-        let late = for_both_families(|rule| {
-            rule.in_set(ReplyDestination, "carried")
-                .in_set(Destination, "placeholders")
-                .discard()
-        });
         let answers = self.add_answer_chain(table);
         table.add_chain(
             "replies",
             None,
-            [
-                answers,
-                remote,
-                floating::accept_replies(),
-                local,
-                late,
-                former,
-            ]
-            .into_iter()
-            .flatten()
-            .chain(floating::route_replies()),
+            [answers, remote, floating::accept_replies(), local, former]
+                .into_iter()
+                .flatten()
+                .chain(floating::route_replies()),
         );
     }
 

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use holdfast_api::gateway::{HAND_OVER_LIFETIME, SMALL_HAND_OVER_MAX, limit_hand_overs};
+use holdfast_api::gateway::{
+    HAND_OVER_LIFETIME, SMALL_HAND_OVER_MAX, limit_hand_overs, mark_incomplete,
+};
 use holdfast_api::v1;
 
 /// Connections that no other Node will get.
@@ -79,11 +81,13 @@ impl Outbox {
 
             if let Some(epoch) = self.awaited.get(&hand_over.address) {
                 hand_over.epoch = *epoch;
-                let kept = Kept {
+                let mut kept = Kept {
                     hand_over: hand_over.clone(),
                     expires: expiries[&hand_over.address],
                     is_sent: true,
                 };
+                // By the time of a repetition, the next Node may have opened flows.
+                mark_incomplete(&mut kept.hand_over);
                 self.kept.insert(hand_over.address.clone(), kept);
             }
             sent.push(hand_over);

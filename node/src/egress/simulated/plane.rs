@@ -7,18 +7,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use holdfast_api::ports::TUPLE_LIFETIME;
 use holdfast_api::v1;
 
-use super::conntrack::Conntrack;
-use crate::egress::continuity::{Continuity, ReleasedBlocks};
+use super::conntrack::{Conntrack, Pods};
+use crate::egress::continuity::Continuity;
 use crate::egress::data_plane::Event;
 use crate::egress::desired_state::DesiredState;
 use crate::egress::fence::{Fence, Leased};
+use crate::egress::plan::PortBlocks;
 use crate::egress::state::State;
 use crate::egress::status::{DataPlaneStatus, NEIGHBOURS, OrderId};
 
 /// How long the probes for a duplicate IP take.
 const PROBE_DURATION: Duration = Duration::from_millis(150);
+/// How often the ports are audited.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The state of a simulated agent. Times are by the wall clock, so that other processes can compare
 /// them.
@@ -75,9 +79,9 @@ struct Claim {
 }
 
 impl Claim {
-    fn inherit(epoch: u64, shared_block: Option<u32>) -> Claim {
+    fn inherit(epoch: u64) -> Claim {
         let mut continuity = Continuity::default();
-        continuity.choose_block(shared_block.unwrap_or(0));
+        continuity.record_rules();
 
         Claim {
             epoch,
@@ -94,7 +98,10 @@ pub struct Plane {
     neighbours: Vec<String>,
     received: OrderId,
     claims: BTreeMap<IpAddr, Claim>,
-    released: ReleasedBlocks,
+    /// When it has last audited each egress IP, and when the next audit is due.
+    audited_at: BTreeMap<IpAddr, Instant>,
+    next_audit: Option<Instant>,
+    has_new_order: bool,
     leased: Leased,
     conntrack: Conntrack,
     /// The hand-overs for the next status.
@@ -124,11 +131,13 @@ impl Plane {
             neighbours: Vec::new(),
             received: OrderId::default(),
             claims: inherited
-                .map(|(ip, epoch)| (*ip, Claim::inherit(*epoch, conntrack.shared_block(*ip))))
+                .map(|(ip, epoch)| (*ip, Claim::inherit(*epoch)))
                 .collect(),
             conntrack,
             hand_overs: Vec::new(),
-            released: ReleasedBlocks::default(),
+            audited_at: BTreeMap::new(),
+            next_audit: None,
+            has_new_order: false,
             leased: Leased::All,
             next: DataPlaneStatus::default(),
             sent: DataPlaneStatus::default(),
@@ -142,11 +151,19 @@ impl Plane {
             .iter()
             .filter(|(address, _)| self.leased.covers(**address))
             .filter_map(|(_, claim)| claim.probed_until)
+            .chain(self.next_audit)
             .min()
     }
 
     pub fn handle_event(&mut self, event: Event, now: Instant) {
         if let Event::Leased(leased) = event {
+            for (_, claim) in self
+                .claims
+                .iter_mut()
+                .filter(|(it, _)| !leased.covers(**it))
+            {
+                claim.continuity.listen_again();
+            }
             self.leased = leased;
         } else if let Event::Order(id, order) = event {
             self.apply_order(id, *order, now);
@@ -179,6 +196,7 @@ impl Plane {
         drop(observed);
 
         self.orders.apply_order(order);
+        self.has_new_order = true;
         self.release_unassigned(now);
         if !self.orders.has_routes {
             return;
@@ -226,14 +244,10 @@ impl Plane {
         for (address, claim) in self.claims.extract_if(.., |address, it| {
             self.orders.has_withdrawn(*address, it.epoch)
         }) {
-            self.released
-                .record_release(address, claim.epoch, &claim.continuity, now);
             if claim.probed_until.is_none() {
-                self.hand_overs.push(
-                    claim
-                        .continuity
-                        .into_hand_over(address, &self.conntrack.remove_ip(address)),
-                );
+                let known = self.conntrack.remove_ip(address, now);
+                self.hand_overs
+                    .push(claim.continuity.into_hand_over(address, &known));
             }
         }
     }
@@ -246,77 +260,105 @@ impl Plane {
             .into_iter()
             .filter(|it| !self.claims.contains_key(it))
         {
-            self.conntrack.remove_ip(leftover);
+            self.conntrack.remove_ip(leftover, now);
         }
 
         let mut taken = 0;
-        for (address, assignment) in &self.orders.assignments {
-            let received = self.orders.hand_overs.remove(address);
-            let claim = self.claims.entry(*address).or_insert_with(|| {
+        let epochs = self
+            .orders
+            .assignments
+            .iter()
+            .map(|(address, it)| (*address, it.epoch));
+        for (address, epoch) in epochs.collect::<Vec<_>>() {
+            let is_handed = self.orders.hand_overs.contains_key(&address);
+            let claim = self.claims.entry(address).or_insert_with(|| {
                 taken += 1;
                 Claim {
-                    epoch: assignment.epoch,
-                    probed_until: Some(if received.is_some() {
-                        now
-                    } else {
-                        now + PROBE_DURATION
-                    }),
-                    continuity: self.released.begin_claim(*address, assignment.epoch, now),
+                    epoch,
+                    probed_until: Some(if is_handed { now } else { now + PROBE_DURATION }),
+                    continuity: Continuity::default(),
                 }
             });
-            if let Some(received) = received {
-                claim
-                    .continuity
-                    .receive(received, claim.probed_until.is_none());
-            }
+            self.orders.pass_knowledge(address, &mut claim.continuity);
         }
         taken
     }
 
     /// Imports the connections of the hosted IPs, and writes their SNAT rules.
-    fn program_snat(&mut self) {
-        let routed_blocks = self.list_routed_blocks();
-        for (address, claim) in self
-            .claims
-            .iter_mut()
-            .filter(|(_, it)| it.probed_until.is_none())
-        {
-            let routed_block = routed_blocks.get(address).copied().unwrap_or(0);
+    fn program_snat(&mut self, now: Instant) {
+        let is_due = |claim: &Claim| claim.continuity.pending_listening().is_some();
+        if !std::mem::take(&mut self.has_new_order) && !self.claims.values().any(is_due) {
+            return;
+        }
 
-            if let Some(pending) = claim.continuity.pending_import() {
-                let wanted: Vec<_> = pending
-                    .iter()
-                    .copied()
-                    .filter(|it| claim.continuity.may_import(it, routed_block))
-                    .collect();
-                // A full table takes nothing, so a block that is given up has no connections.
-                claim
-                    .continuity
-                    .finish_import(&self.conntrack.import(&wanted));
+        let mut pods = self.list_mapped_pods();
+        for (address, claim) in &mut self.claims {
+            if claim.probed_until.is_some() || !self.leased.covers(*address) {
+                continue;
             }
 
-            claim.continuity.choose_block(routed_block);
-            self.conntrack
-                .set_block(*address, claim.continuity.kept_block());
+            let continuity = &mut claim.continuity;
+            self.conntrack.program(
+                *address,
+                pods.remove(address).unwrap_or_default(),
+                continuity.pending_import(),
+                continuity.pending_listening(),
+                now,
+            );
+            continuity.finish_import();
+            continuity.record_rules();
         }
     }
 
-    /// The shared block that the routes name for each IP of this Node.
-    fn list_routed_blocks(&self) -> BTreeMap<IpAddr, u32> {
-        let mut blocks = BTreeMap::new();
-        for route in self
+    /// The Pods of each IP of this Node.
+    fn list_mapped_pods(&self) -> BTreeMap<IpAddr, Pods> {
+        let mut by_ip = BTreeMap::<_, Pods>::new();
+        for (pod, route) in self
             .orders
             .routes
-            .values()
-            .filter(|it| it.egress_node == self.node && it.shared_block != 0)
+            .iter()
+            .filter(|(_, it)| it.egress_node == self.node)
         {
             if let Ok(source) = route.source.parse()
                 && !self.orders.is_reassigned(source, &route.egress)
             {
-                blocks.entry(source).or_insert(route.shared_block);
+                let epoch = self.orders.assignments.get(&source).map(|it| it.epoch);
+                let ports = PortBlocks::new(
+                    route.port_block,
+                    route.shared_block,
+                    route.certificate,
+                    epoch,
+                );
+                by_ip
+                    .entry(source)
+                    .or_default()
+                    .insert(*pod, (route.pod_uid.clone(), ports));
             }
         }
-        blocks
+        by_ip
+    }
+
+    fn audit_ports(&mut self, now: Instant) {
+        if Some(now) < self.next_audit {
+            return;
+        }
+
+        let mut audits = self.conntrack.audit_ips(self.orders.ports_serial, now);
+        audits.retain(|address, _| !self.orders.floating.contains_key(address));
+        self.audited_at
+            .extend(audits.keys().map(|address| (*address, now)));
+        self.audited_at.retain(|_, at| now < *at + TUPLE_LIFETIME);
+        self.next_audit = (!self.audited_at.is_empty()).then_some(now + AUDIT_INTERVAL);
+
+        let released = self.audited_at.keys().filter(|it| !audits.contains_key(it));
+        self.next.report.traffic = Some(v1::TrafficReport {
+            released: released.map(IpAddr::to_string).collect(),
+            audits: audits
+                .into_iter()
+                .map(|(ip, audit)| (ip.to_string(), audit))
+                .collect(),
+            ..v1::TrafficReport::default()
+        });
     }
 
     fn is_rerouted(&self, route: &v1::PodRoute) -> bool {
@@ -347,6 +389,10 @@ impl Plane {
             .collect();
     }
 
+    pub fn repeat_status(&mut self) {
+        self.sent = DataPlaneStatus::default();
+    }
+
     /// Hosts the IPs whose probes have ended, and returns the status if it has changed.
     pub fn poll_status(&mut self, now: Instant) -> Option<DataPlaneStatus> {
         for (address, claim) in &mut self.claims {
@@ -355,7 +401,8 @@ impl Plane {
                 .take_if(|until| *until <= now && self.leased.covers(*address));
         }
         if self.orders.has_routes {
-            self.program_snat();
+            self.program_snat(now);
+            self.audit_ports(now);
 
             // The real data plane maps an IP only once its probes have found no other host.
             let cleared = self
@@ -373,7 +420,6 @@ impl Plane {
                 address: address.to_string(),
                 epoch: claim.epoch,
                 realised: claim.probed_until.is_none() && self.leased.covers(*address),
-                kept_shared_block: claim.continuity.kept_block(),
                 ..Default::default()
             });
         self.next.report.carried = carried.collect();

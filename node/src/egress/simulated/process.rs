@@ -43,6 +43,8 @@ pub enum Stimulus {
     Commit,
     Timer,
     Probe,
+    /// The data plane reports that at once, even on an idle Node.
+    HealthChanged,
 }
 
 /// An output of the process.
@@ -179,6 +181,11 @@ impl Process {
             }
             Stimulus::Timer => Input::Timer,
             Stimulus::Probe => Input::Probe,
+            Stimulus::HealthChanged => {
+                self.plane.repeat_status();
+                self.events.push(Event::KernelChanged(Change::Other));
+                Input::Timer
+            }
         })
     }
 }

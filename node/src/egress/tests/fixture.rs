@@ -185,6 +185,10 @@ impl Node {
     /// Adds a Pod on a Node. `egress` has the IP of the Egress that selects it, and that IP's Node.
     pub fn pod(&mut self, address: &str, node: &str, egress: Option<(&str, &str)>) {
         let (source, egress_node) = egress.unwrap_or_default();
+        let assignment = source
+            .parse()
+            .ok()
+            .and_then(|it| self.desired.assignments.get(&it));
         let route = v1::PodRoute {
             address: address.to_owned(),
             node: node.to_owned(),
@@ -193,6 +197,10 @@ impl Node {
             source: source.to_owned(),
             port_block: if egress.is_some() { 9 } else { 0 },
             shared_block: if egress.is_some() { 6 } else { 0 },
+            certificate: assignment.map(|it| v1::PortCertificate {
+                block: 9,
+                epoch: it.epoch,
+            }),
             egress_node: egress_node.to_owned(),
             ..v1::PodRoute::default()
         };
@@ -235,7 +243,8 @@ impl Node {
             egress_node: egress_node.to_owned(),
             realised: true,
             port_block: 8,
-            shared_block: 0,
+            shared_block: 6,
+            certificate: None,
         };
         self.desired
             .routes

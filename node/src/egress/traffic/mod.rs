@@ -3,6 +3,7 @@
 //!
 //! It has its own thread, because listing a large conntrack table must not delay a failover.
 
+mod audits;
 mod daemons;
 mod drops;
 mod paths;
@@ -19,11 +20,11 @@ use holdfast_api::v1::traffic_report::{Stall, Step};
 use tokio::sync::watch;
 use tracing::warn;
 
+use self::audits::{Audited, Auditor};
 use self::daemons::Daemons;
 use self::drops::DropTracker;
 pub use self::drops::Drops;
 use self::paths::{Counts, Example, PathTracker, STALL_EXPIRY, STALL_GRACE};
-use super::cooling_ports::is_placeholder;
 use super::plan::{FullBlock, Plan};
 use super::ruleset::{
     ATTEMPT_TIMEOUT, ATTEMPTS_TCP, ATTEMPTS_UDP, BGP_ROUTER_TIMEOUT, BGP_ROUTERS, INET,
@@ -31,7 +32,7 @@ use super::ruleset::{
 };
 use super::state::State;
 use crate::bgp;
-use crate::netlink::conntrack::{self, Connection, Entry};
+use crate::netlink::conntrack::{self, Connection};
 use crate::netlink::nft;
 use crate::netlink::nft::Count;
 use crate::netlink::ranges::Ranges;
@@ -53,8 +54,7 @@ pub struct Targets {
     paths: BTreeMap<PathId, bool>,
     blocks: BTreeMap<IpAddr, Ranges<u32>>,
     hosted: BTreeSet<IpAddr>,
-    /// The hosted IPs whose Pods do not keep their ports.
-    confined: BTreeSet<IpAddr>,
+    audited: Audited,
     floating: BTreeSet<IpAddr>,
     /// The Node of each selected Pod, and its egress IP by destination.
     pods: BTreeMap<IpAddr, (String, Ranges<Option<IpAddr>>)>,
@@ -80,7 +80,7 @@ impl Targets {
             paths: plan.measured_paths(),
             blocks,
             hosted: plan.exits.keys().copied().collect(),
-            confined: plan.list_shared_blocks().into_keys().collect(),
+            audited: Audited::from_plan(plan),
             floating: plan
                 .mapped_floating_ips()
                 .map(|(address, _)| address)
@@ -114,7 +114,7 @@ pub fn spawn_monitor(
     state: Arc<State>,
     changed: impl Fn(Measurements) + Send + 'static,
 ) -> io::Result<TargetSender> {
-    let (sender, targets) = watch::channel(None::<Arc<Targets>>);
+    let (sender, newest) = watch::channel(None::<Arc<Targets>>);
     let netlink = Netlink::open_netfilter()?;
     let mut monitor = Monitor {
         node,
@@ -126,15 +126,26 @@ pub fn spawn_monitor(
         .name("traffic".to_owned())
         .spawn(move || {
             let mut last_error = None;
-            while targets.has_changed().is_ok() {
+            while newest.has_changed().is_ok() {
                 thread::sleep(SAMPLE_INTERVAL);
-                let Some(targets) = targets.borrow().clone() else {
+                let Some(targets) = newest.borrow().clone() else {
                     continue;
                 };
                 let before = monitor.latest.clone();
-                let error = monitor
-                    .take_sample(&netlink, &targets, Instant::now())
-                    .err();
+                let is_current = |audited: &Audited| {
+                    let newest = newest.borrow();
+                    newest
+                        .as_ref()
+                        .is_some_and(|it| it.audited.has_same_ips(audited))
+                };
+                let sampled = monitor.take_sample(&netlink, &targets, Instant::now());
+                let audited =
+                    monitor
+                        .auditor
+                        .update(&netlink, &targets.audited, is_current, Instant::now());
+                monitor.auditor.fill_report(&mut monitor.latest.report);
+
+                let error = sampled.and(audited).err();
                 if let Some(error) = error.as_ref().filter(|it| Some(it.kind()) != last_error) {
                     warn!(%error, "cannot measure the egress traffic");
                 }
@@ -157,6 +168,7 @@ struct Monitor {
     /// The time since which replies to each IP have been misdirected.
     misdirected: BTreeMap<IpAddr, Instant>,
     daemons: Daemons,
+    auditor: Auditor,
     drops: DropTracker,
     /// Conntrack's count of failed insertions, and when it last grew.
     nat_failures: (u64, Option<Instant>),
@@ -187,7 +199,7 @@ impl Monitor {
             self.daemons
                 .find_contested(&attempts.collect(), bgp::has_listener, now);
 
-        self.audit_ports(netlink, targets, now)
+        self.count_ports(netlink, targets, now)
     }
 
     fn sample_paths(
@@ -331,7 +343,7 @@ impl Monitor {
         Ok(())
     }
 
-    fn audit_ports(
+    fn count_ports(
         &mut self,
         netlink: &Netlink,
         targets: &Targets,
@@ -354,13 +366,6 @@ impl Monitor {
         } else {
             Connection::list(netlink, is_relevant)?
         };
-        let crowded = ports::find_crowded_placeholders(&connections);
-        if !crowded.is_empty() {
-            let must_go = |it: &Connection| {
-                is_placeholder(it) && crowded.contains(&(it.source.ip(), it.server))
-            };
-            Entry::remove_all(netlink, &Entry::list(netlink, must_go)?)?;
-        }
 
         self.latest.full_blocks = ports::find_full_blocks(&connections, &targets.blocks);
         let has_failures = self
@@ -370,7 +375,7 @@ impl Monitor {
         let exhausted = ports::find_exhausted(
             &connections,
             &targets.hosted,
-            &targets.confined,
+            &targets.audited.list_mapped_ips().collect(),
             has_failures,
         );
         self.latest.report.exhausted = exhausted.into_iter().take(REPORTED_MAX).collect();

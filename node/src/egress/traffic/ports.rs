@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 
-use holdfast_api::gateway::{SHARED_BLOCK, SourcePorts};
+use holdfast_api::ports::{SHARED_BLOCK, SHARED_UDP_BLOCK, SourcePorts};
 use holdfast_api::v1::traffic_report::Exhaustion;
 
-use crate::egress::continuity::is_flow_in_block;
-use crate::egress::cooling_ports::is_placeholder;
 use crate::egress::plan::FullBlock;
 use crate::egress::ruleset::could_burst_overflow_block;
 use crate::netlink::conntrack::{Connection, TCP};
@@ -15,8 +13,6 @@ use crate::netlink::ranges::Ranges;
 
 /// NAT tries only some ports of a range, and begins to fail at this percentage.
 const USABLE_PERCENT: usize = 80;
-/// Half of the shared ports that a Node uses for UDP.
-const CROWDED: usize = 8_064;
 
 /// `blocks` has the block of each local Pod, by destination.
 pub fn find_full_blocks(
@@ -41,16 +37,6 @@ pub fn find_full_blocks(
         }
     }
 
-    let placeholders = connections.iter().filter(|it| is_placeholder(it));
-    let cooling: BTreeSet<_> = placeholders
-        .map(|it| (it.server, it.source.port()))
-        .collect();
-    for ((_, server, range), count) in &mut used {
-        *count += cooling
-            .range((*server, *range.start())..=(*server, *range.end()))
-            .count();
-    }
-
     let full = used
         .into_iter()
         .filter(|((.., range), count)| could_burst_overflow_block(range, *count));
@@ -73,7 +59,7 @@ pub fn find_exhausted(
     has_nat_failures: bool,
 ) -> Vec<Exhaustion> {
     let whole = [SourcePorts::of(SHARED_BLOCK)];
-    let halves = [0, 1].map(|half| SourcePorts::of(2 * SHARED_BLOCK + half));
+    let for_udp = [SourcePorts::of(SHARED_UDP_BLOCK)];
 
     let mut used = BTreeMap::<_, BTreeMap<IpAddr, usize>>::new();
     for connection in connections
@@ -89,7 +75,7 @@ pub fn find_exhausted(
         } = *connection;
         let blocks = match protocol {
             TCP if has_nat_failures || confined.contains(&source.ip()) => &whole[..],
-            _ if has_nat_failures => &halves,
+            _ if has_nat_failures => &for_udp,
             _ => continue,
         };
         if let Some(range) = blocks
@@ -114,24 +100,6 @@ pub fn find_exhausted(
             })
         });
     exhausted.collect()
-}
-
-/// The egress IPs and servers whose shared ports are too scarce for their placeholders.
-pub fn find_crowded_placeholders(
-    connections: &[Connection],
-) -> BTreeSet<(IpAddr, std::net::SocketAddr)> {
-    let shared = connections
-        .iter()
-        .filter(|it| is_flow_in_block(it, SHARED_BLOCK));
-    let mut used = HashMap::<_, usize>::new();
-    for it in shared.clone() {
-        *used.entry((it.source.ip(), it.server)).or_default() += 1;
-    }
-
-    let cooling = shared
-        .filter(|it| is_placeholder(it))
-        .map(|it| (it.source.ip(), it.server));
-    cooling.filter(|key| used[key] >= CROWDED).collect()
 }
 
 #[test]

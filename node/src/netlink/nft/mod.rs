@@ -14,8 +14,8 @@ mod transaction;
 
 pub use present::{
     Count, KernelTable, has_reverse_path_filter, is_parsable, list_flowtable_links,
-    look_up_elements, read_counters, read_expiries, read_flows,
+    look_up_elements, read_counters, read_expiries, read_flows, read_keys,
 };
-pub use rule::{Field, Rule};
+pub use rule::{Carrier, Field, Rule};
 pub use table::{Hook, SetKind, Table, TableId, Value};
 pub use transaction::Transaction;

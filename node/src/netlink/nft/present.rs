@@ -277,6 +277,14 @@ pub fn read_flows(
     Ok([four?, six?].concat())
 }
 
+/// The keys of a set, of both families.
+pub fn read_keys(netlink: &Netlink, table: TableId, set: &str) -> io::Result<Vec<Vec<u8>>> {
+    let read = |element: Attributes| Some(parse_element(element)?.0);
+    let [four, six] = Family::BOTH
+        .map(|family| dump_elements(netlink, table, &family_set_name(set, family), read));
+    Ok([four?, six?].concat())
+}
+
 fn dump_elements<T>(
     netlink: &Netlink,
     table: TableId,

@@ -45,6 +45,10 @@ pub enum Field {
     ReplySource,
     /// `ip saddr . ip daddr . th dport`.
     Flow,
+    /// A UDP tuple: the server's IP, the egress IP, the server's port and the source port.
+    Tuple(Carrier),
+    /// Its first two parts.
+    TupleIps(Carrier),
     /// `ip saddr . iifgroup` and `ip daddr . oifgroup`.
     SourceAndGroup,
     DestinationAndGroup,
@@ -58,6 +62,38 @@ pub enum Field {
     ConnectionId(u32),
     /// A constant value.
     Constant(u32),
+    ConstantIp(IpAddr),
+}
+
+/// Where a packet has a UDP tuple.
+#[derive(Clone, Copy)]
+pub enum Carrier {
+    /// In the headers of a datagram from the server.
+    Reply,
+    /// In those of a datagram to the server, after SNAT.
+    Request,
+    /// At this offset from the start of the transport header.
+    Payload(u32),
+}
+
+impl Carrier {
+    /// The base, the offset and the length of each part.
+    fn locate_parts(self, family: Family) -> [(u32, u32, u32); 4] {
+        let length = family.address_len();
+        let source = (1, family.pick(12, 8), length);
+        let destination = (1, family.pick(16, 24), length);
+
+        match self {
+            Carrier::Reply => [source, destination, (2, 0, 2), (2, 2, 2)],
+            Carrier::Request => [destination, source, (2, 2, 2), (2, 0, 2)],
+            Carrier::Payload(at) => [
+                (2, at, length),
+                (2, at + length, length),
+                (2, at + 2 * length, 2),
+                (2, at + 2 * length + 2, 2),
+            ],
+        }
+    }
 }
 
 #[derive(Clone, Default)]
@@ -363,6 +399,23 @@ impl Rule {
         rule.push_raw("nat", nat)
     }
 
+    /// `snat to ip saddr map @MAP`, for a map of the kind `ToPorts`.
+    pub fn snat_by_map(self, map: &str) -> Rule {
+        // The data are the first address and port, and then the last ones.
+        let words = self.family().address_len() / 4;
+        let nat = vec![
+            u32_attribute(1, 0),
+            u32_attribute(2, self.family().pick(2, 10)),
+            u32_attribute(3, NFT_REG_1),
+            u32_attribute(4, NFT_REG32_00 + words + 1),
+            u32_attribute(5, NFT_REG32_00 + words),
+            u32_attribute(6, NFT_REG32_00 + 2 * words + 1),
+        ];
+        self.load(Field::Source)
+            .look_up(map, Lookup::DestinationRegister(REGISTER))
+            .push_raw("nat", nat)
+    }
+
     /// `dnat to ip daddr map @MAP`.
     pub fn dnat_by_map(self, map: &str) -> Rule {
         let nat = vec![
@@ -441,16 +494,7 @@ impl Rule {
     }
 
     fn load(self, field: Field) -> Rule {
-        let payload_to = |register, base, offset, length| {
-            let register = Payload::DestinationRegister(register);
-            Expressions::Payload(vec![
-                register,
-                Payload::Base(base),
-                Payload::Offset(offset),
-                Payload::Len(length),
-            ])
-        };
-        let payload = |base, offset, length| payload_to(REGISTER, base, offset, length);
+        let payload = |base, offset, length| load_payload(REGISTER, base, offset, length);
         // The register, a key of `enum nft_ct_keys`, and the direction.
         let ct = |key, direction: Option<u8>| {
             let attributes = [u32_attribute(1, NFT_REG_1), u32_attribute(2, key)].into_iter();
@@ -477,18 +521,16 @@ impl Rule {
             Field::ReplyDestination => ct(self.family().pick(20, 22), Some(1)),
             Field::ReplySource => ct(self.family().pick(19, 21), Some(1)),
             Field::Flow => {
-                let family = self.family();
-                let after = |addresses: u32| {
-                    Register::from(NFT_REG32_00 + addresses * family.address_len() / 4)
-                };
-                let destination =
-                    payload_to(after(1), 1, family.pick(16, 24), family.address_len());
-                return self.load(Field::Source).push(destination).push(payload_to(
-                    after(2),
-                    2,
-                    2,
-                    2,
-                ));
+                let [server, client, port, _] = Carrier::Request.locate_parts(self.family());
+                return self.load_concatenation(&[client, server, port]);
+            }
+            Field::Tuple(carrier) => {
+                let parts = carrier.locate_parts(self.family());
+                return self.load_concatenation(&parts);
+            }
+            Field::TupleIps(carrier) => {
+                let parts = carrier.locate_parts(self.family());
+                return self.load_concatenation(&parts[..2]);
             }
             Field::SourceAndGroup => return self.load_with_group(Field::Source, MetaKey::Iifgroup),
             Field::DestinationAndGroup => {
@@ -507,6 +549,12 @@ impl Rule {
                     .load(Field::Meta(MetaKey::Mark))
                     .bitwise([0; 4], value.to_ne_bytes());
             }
+            Field::ConstantIp(IpAddr::V4(ip)) => {
+                return self.load(Field::Source).bitwise([0; 4], ip.octets());
+            }
+            Field::ConstantIp(IpAddr::V6(ip)) => {
+                return self.load(Field::Source).bitwise([0; 16], ip.octets());
+            }
             Field::Direction => ct(1, None),
             // The register, "the type", and "of the destination".
             Field::DestinationType => raw_expression(
@@ -519,6 +567,21 @@ impl Rule {
             ),
         };
         self.push(load)
+    }
+
+    /// Each part begins in a register of its own.
+    fn load_concatenation(mut self, parts: &[(u32, u32, u32)]) -> Rule {
+        let mut used = 0;
+        for &(base, offset, length) in parts {
+            let register = if used == 0 {
+                REGISTER
+            } else {
+                Register::from(NFT_REG32_00 + used)
+            };
+            self = self.push(load_payload(register, base, offset, length));
+            used += length.div_ceil(4);
+        }
+        self
     }
 
     fn load_with_group(self, address: Field, group: MetaKey) -> Rule {
@@ -616,6 +679,15 @@ impl Rule {
         element.emit(&mut self.expressions[start..]);
         self
     }
+}
+
+fn load_payload(register: Register, base: u32, offset: u32, length: u32) -> Expressions {
+    Expressions::Payload(vec![
+        Payload::DestinationRegister(register),
+        Payload::Base(base),
+        Payload::Offset(offset),
+        Payload::Len(length),
+    ])
 }
 
 /// An expression that the netlink crate has no type for.

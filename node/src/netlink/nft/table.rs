@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use netlink_packet_netfilter::nftables::{InetHookNumber, NfTablesMessage};
@@ -49,14 +50,32 @@ pub enum SetKind {
     /// port.
     Flows,
     DynamicFlows,
+    /// Like `Dynamic`, with the keys of `Field::Tuple` and of `Field::TupleIps`.
+    Tuples,
+    TupleIps,
     /// Like `Plain`, but each key is an IP and the group of a link.
     Grouped,
     ToMac,
     ToAddress,
+    /// To an IP with a range of ports.
+    ToPorts,
     ToChain,
     /// Intervals without gaps. Only their starts are elements here, since each is also the end of
     /// the one before.
     RangesToChain,
+}
+
+impl SetKind {
+    pub(super) fn is_dynamic(self) -> bool {
+        matches!(
+            self,
+            SetKind::Dynamic | SetKind::DynamicFlows | SetKind::Tuples | SetKind::TupleIps
+        )
+    }
+}
+
+fn pad_port(port: u16) -> Vec<u8> {
+    [port.to_be_bytes(), [0; 2]].concat()
 }
 
 pub struct Set {
@@ -134,9 +153,7 @@ impl Table {
     /// that reaches it. A transaction that fills the set also restores them. No rule may have an
     /// effect before its last lookup.
     pub fn remove_unmatchable_rules(&mut self) {
-        let stays_empty = |set: &Set| {
-            set.elements.is_empty() && !matches!(set.kind, SetKind::Dynamic | SetKind::DynamicFlows)
-        };
+        let stays_empty = |set: &Set| set.elements.is_empty() && !set.kind.is_dynamic();
         let is_unmatchable = |rule: &Rule| {
             rule.required_sets
                 .iter()
@@ -194,11 +211,32 @@ impl Table {
 
     /// A set of clients with their servers, for each family.
     pub fn add_flow_set(&mut self, name: &str, flows: impl Iterator<Item = (IpAddr, SocketAddr)>) {
-        let padded = |port: u16| [port.to_be_bytes(), [0; 2]].concat();
         let keys = flows.map(|(client, server)| {
-            [octets(client), octets(server.ip()), padded(server.port())].concat()
+            [octets(client), octets(server.ip()), pad_port(server.port())].concat()
         });
         self.add_sets(name, SetKind::Flows, keys.map(|key| (key, Value::None)));
+    }
+
+    /// A map from clients to their ports of one source IP, for its family.
+    pub fn add_port_map(
+        &mut self,
+        name: &str,
+        source: IpAddr,
+        ports: impl Iterator<Item = (IpAddr, RangeInclusive<u16>)>,
+    ) {
+        let elements = ports.map(|(client, ports)| {
+            let ends =
+                [ports.start(), ports.end()].map(|port| [octets(source), pad_port(*port)].concat());
+            (octets(client), Value::Data(ends.concat()))
+        });
+
+        let family = Family::from_address(source);
+        let set = Set {
+            family: Some(family),
+            kind: SetKind::ToPorts,
+            elements: elements.collect(),
+        };
+        self.sets.insert(family_set_name(name, family), set);
     }
 
     fn add_sets(

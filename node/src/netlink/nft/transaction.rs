@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use netlink_packet_core::{NLA_F_NESTED, NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_netfilter::nftables::{
     self as nft, ChainAttribute, ChainMessage, DevHookNumber, InetHookNumber, NfTablesMessage,
-    RuleAttribute, RuleMessage, SetAttribute, SetFlags, SetMessage, TableAttribute, TableFlags,
-    TableMessage,
+    RuleAttribute, RuleMessage, SetAttribute, SetDescription, SetFlags, SetMessage, TableAttribute,
+    TableFlags, TableMessage,
 };
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{
@@ -31,6 +31,11 @@ const PORT: (u32, u32) = (13, 4);
 const MARK: (u32, u32) = (19, 4);
 const GROUP: (u32, u32) = (35, 4);
 const VERDICT: (u32, u32) = (0xffff_ff00, 16);
+
+/// Tells nft(8) to show a map's values as ranges.
+const NFTNL_UDATA_SET_DATA_INTERVAL: u8 = 6;
+/// The size of a set of tuples. Other dynamic sets have the kernel's default of 65,535.
+const TUPLES_MAX: u32 = 1 << 18;
 
 pub struct Transaction(Requests);
 
@@ -300,19 +305,26 @@ impl Transaction {
     }
 
     fn add_set(&mut self, id: TableId, name: &str, set: &Set) {
-        let mut key = set.family.map_or(MARK, |family| family.pick(IPV4, IPV6));
-        if matches!(set.kind, SetKind::Flows | SetKind::DynamicFlows) {
-            // Each part of a concatenation has six bits of its type.
-            key = ((key.0 << 12) | (key.0 << 6) | PORT.0, 2 * key.1 + PORT.1);
-        } else if set.kind == SetKind::Grouped {
-            key = ((key.0 << 6) | GROUP.0, key.1 + GROUP.1);
-        }
+        let ip = set.family.map_or(MARK, |family| family.pick(IPV4, IPV6));
+        let key = match set.kind {
+            SetKind::Flows | SetKind::DynamicFlows => concatenate_types(&[ip, ip, PORT]),
+            SetKind::Tuples => concatenate_types(&[ip, ip, PORT, PORT]),
+            SetKind::TupleIps => concatenate_types(&[ip, ip]),
+            SetKind::Grouped => concatenate_types(&[ip, GROUP]),
+            _ => ip,
+        };
         let (flags, data) = match set.kind {
             SetKind::Plain | SetKind::Flows | SetKind::Grouped => (SetFlags::empty(), None),
             SetKind::Intervals => (SetFlags::Interval, None),
-            SetKind::Dynamic | SetKind::DynamicFlows => (SetFlags::Timeout | SetFlags::Eval, None),
+            SetKind::Dynamic | SetKind::DynamicFlows | SetKind::Tuples | SetKind::TupleIps => {
+                (SetFlags::Timeout | SetFlags::Eval, None)
+            }
             SetKind::ToMac => (SetFlags::Map, Some(MAC)),
             SetKind::ToAddress => (SetFlags::Map, Some(key)),
+            SetKind::ToPorts => {
+                let (kind, length) = concatenate_types(&[ip, PORT]);
+                (SetFlags::Map, Some((kind, 2 * length)))
+            }
             SetKind::ToChain => (SetFlags::Map, Some(VERDICT)),
             SetKind::RangesToChain => (SetFlags::Map | SetFlags::Interval, Some(VERDICT)),
         };
@@ -327,6 +339,15 @@ impl Transaction {
         ];
         if let Some((kind, length)) = data {
             attributes.extend([SetAttribute::DataType(kind), SetAttribute::DataLen(length)]);
+        }
+        if set.kind == SetKind::Tuples {
+            attributes.push(SetAttribute::Description(vec![SetDescription::Size(
+                TUPLES_MAX,
+            )]));
+        }
+        if set.kind == SetKind::ToPorts {
+            let is_interval = [&[NFTNL_UDATA_SET_DATA_INTERVAL, 4], &1u32.to_ne_bytes()[..]];
+            attributes.push(SetAttribute::UserData(is_interval.concat()));
         }
         self.push(
             id,
@@ -417,6 +438,12 @@ impl Transaction {
         self.0
             .push("nftables", 0, NetfilterMessage::new(header, message));
     }
+}
+
+/// Each part of a concatenation has six bits of its type.
+fn concatenate_types(parts: &[(u32, u32)]) -> (u32, u32) {
+    let append = |all: (u32, u32), part: &(u32, u32)| ((all.0 << 6) | part.0, all.1 + part.1);
+    parts.iter().fold((0, 0), append)
 }
 
 /// The elements of a set as the kernel takes them: it demands the end of each range before the

@@ -25,6 +25,7 @@ pub mod verdict;
 pub mod wait;
 
 use std::fs::{self, File};
+use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -41,7 +42,7 @@ use self::objects::Objects;
 use self::observer::Observer;
 use self::replicas::Replicas;
 use self::route::{expect_sources, expect_usual_sources};
-use self::wait::until;
+use self::wait::{until, until_within};
 use crate::control_plane::{ControlPlane, Setup, kubeconfig_of};
 use crate::harness::Api;
 use crate::lan::{Case, Fixture};
@@ -388,6 +389,30 @@ impl Lab {
         self.objects.create_egress("main", &SELECTED, MAIN);
         self.replicas.move_to("main", &MAIN, node);
         expect_sources(&SELECTED, MAIN);
+    }
+
+    /// Whether the hosts of these IPs listen for UDP flows that they do not know.
+    pub fn is_listening(&self, addresses: &[IpAddr]) -> bool {
+        let carriers = self.replicas.carriers();
+        addresses.iter().any(|address| {
+            let family = if address.is_ipv4() { 4 } else { 6 };
+            let script = format!("nft list set inet holdfast listening{family} || true");
+            Host::Node(carriers[address])
+                .shell(&script)
+                .contains(&format!(" {address} "))
+        })
+    }
+
+    /// Waits until these IPs have shared ports for UDP. An earlier case may have used them.
+    #[track_caller]
+    pub fn expect_shared_udp_ports(&self, addresses: &[IpAddr]) {
+        let limit = Duration::from_secs(125);
+        until_within(
+            limit,
+            "no host listens",
+            || self.is_listening(addresses),
+            |it| !it,
+        );
     }
 
     /// Waits until the leader has given a Node up, and other Nodes host `main`. Returns when the

@@ -3,7 +3,7 @@
 //! After each fault, the Nodes have taken turns with each IP, no reply has reached another Pod, the
 //! connections of the Pods that were not struck make progress, and `Ready` matches the traffic.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashSet};
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
@@ -29,8 +29,8 @@ use crate::fabric::{expect_ready, suppress_arp};
 /// Two Pods with one block of ports would share several.
 const FLOWS_PER_FAMILY: usize = 100;
 const BUSY_NODE: u8 = 3;
-/// How long a server goes on sending to a silent client.
-const LATE_REPLIES: Duration = Duration::from_secs(10);
+/// The ports of the smallest spare block, which is all that a new Pod may have after a failover.
+const SPARE_PORTS_MIN: usize = 7;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -72,7 +72,8 @@ const FAULTS: [Fault; 16] = [
 
 /// A Node, and how often its Pod was recreated.
 type Tag = [u8; 2];
-type LastHeard = HashMap<(SocketAddr, Tag), Instant>;
+/// A server sends to each for ever, whatever has become of its Pod.
+type Clients = HashSet<(SocketAddr, Tag)>;
 
 struct Flow {
     socket: UdpSocket,
@@ -81,8 +82,7 @@ struct Flow {
 }
 
 struct Datagrams {
-    /// Each with the clients that it has heard lately.
-    servers: [(UdpSocket, LastHeard); 2],
+    servers: [(UdpSocket, Clients); 2],
     flows: Vec<Flow>,
     misdelivered: Vec<(Tag, Tag)>,
 }
@@ -100,14 +100,13 @@ impl Datagrams {
             drop(flow.socket.send(&flow.tag));
             for (server, clients) in &mut self.servers {
                 while let Ok((_, source)) = server.recv_from(&mut tag) {
-                    clients.insert((source, tag), Instant::now());
+                    clients.insert((source, tag));
                 }
             }
         }
 
-        for (server, clients) in &mut self.servers {
-            clients.retain(|_, heard| heard.elapsed() < LATE_REPLIES);
-            for (source, tag) in clients.keys() {
+        for (server, clients) in &self.servers {
+            for (source, tag) in clients {
                 drop(server.send_to(tag, source));
             }
         }
@@ -255,18 +254,23 @@ impl Run<'_> {
                     cut.mend();
                 }
             }
-            Fault::RecreatedPod => {
-                let node = self.random.random_range(1..=4);
-                let pod = Pod(node, 'a');
-                self.stop_flows(node);
-                self.lab.objects.delete(Kind::Pod, &pod.to_string());
-                Route::new(pod, Outside, V4).expect_dropped();
-                self.lab
-                    .objects
-                    .create_pod(&pod.to_string(), pod, &pod.addresses());
-                *self.recreations.entry(node).or_default() += 1;
-            }
+            Fault::RecreatedPod => _ = self.recreate_pod(),
         }
+    }
+
+    /// Returns its Node.
+    fn recreate_pod(&mut self) -> u8 {
+        let node = self.random.random_range(1..=4);
+        let pod = Pod(node, 'a');
+        self.stop_flows(node);
+        self.lab.objects.delete(Kind::Pod, &pod.to_string());
+        Route::new(pod, Outside, V4).expect_dropped();
+
+        self.lab
+            .objects
+            .create_pod(&pod.to_string(), pod, &pod.addresses());
+        *self.recreations.entry(node).or_default() += 1;
+        node
     }
 
     fn kill_leader(&mut self) {
@@ -274,12 +278,11 @@ impl Run<'_> {
         self.lab.replicas.kill(leader);
     }
 
-    /// The new Pods send nothing, because the promise excepts their halves of the blocks. The other
-    /// Pods' connections keep their ports in those halves.
+    /// The first Pods' connections keep their ports in the halves that they lose, and a Pod that is
+    /// recreated meanwhile gets one of the small blocks.
     fn scale_up(&mut self) {
-        let objects = &self.lab.objects;
-        let select = |pods: &[String]| {
-            objects.patch(
+        let select = |lab: &Lab, pods: &[String]| {
+            lab.objects.patch(
                 Kind::Egress,
                 "second",
                 &json!({"spec": {"appliedTo": applied_to(pods)}}),
@@ -289,9 +292,9 @@ impl Run<'_> {
         let added: Vec<String> = (1..=12).map(|number| format!("added{number}")).collect();
 
         for (name, number) in added.iter().zip(1..) {
-            objects.create_pod(name, MANY, &[of_many(number)]);
+            self.lab.objects.create_pod(name, MANY, &[of_many(number)]);
         }
-        select(&[&usual[..], &added].concat());
+        select(self.lab, &[&usual[..], &added].concat());
         for name in &added {
             let explain = || {
                 self.lab
@@ -303,11 +306,34 @@ impl Run<'_> {
             });
         }
 
+        let node = self.recreate_pod();
+        self.start_flows(node);
+
         self.lab.replicas.holdfast("leader transfer");
         for name in &added {
-            objects.delete(Kind::Pod, name);
+            self.lab.objects.delete(Kind::Pod, name);
         }
-        select(&usual);
+        select(self.lab, &usual);
+    }
+
+    /// Every flow must be answered. While a host listens, a recreated Pod may have a spare block.
+    fn expect_answers(&self) {
+        let now = Some(Instant::now());
+        let find_stuck = || {
+            let mut answered = BTreeMap::<_, usize>::new();
+            for flow in &self.datagrams.state().flows {
+                let is_ipv6 = flow.socket.local_addr().expect("it is bound").is_ipv6();
+                *answered.entry((flow.tag, is_ipv6)).or_default() +=
+                    usize::from(flow.answered_at >= now);
+            }
+
+            answered.into_iter().find(|&((tag, is_ipv6), count)| {
+                let may_have_spare =
+                    || tag[1] > 0 && self.lab.is_listening(&[SECOND[usize::from(is_ipv6)]]);
+                count < FLOWS_PER_FAMILY && (count < SPARE_PORTS_MIN || !may_have_spare())
+            })
+        };
+        until("every flow is answered", find_stuck, Option::is_none);
     }
 
     fn check_recovery(&mut self) {
@@ -327,17 +353,7 @@ impl Run<'_> {
         }
         self.pools.iter().for_each(ConnectionPool::expect_all_alive);
 
-        let now = Some(Instant::now());
-        let find_stuck = || {
-            self.datagrams
-                .state()
-                .flows
-                .iter()
-                .find(|flow| flow.answered_at < now)
-                .map(|flow| (flow.tag, flow.socket.local_addr()))
-        };
-        until("every flow is answered", find_stuck, Option::is_none);
-
+        self.expect_answers();
         assert_eq!(self.datagrams.state().misdelivered.first(), None);
         expect_ready(self.lab, "second", "True");
         floating::expect_working(self.lab, Pod(self.floating_node, 'b'));
@@ -351,8 +367,10 @@ pub fn traffic_and_status_survive_random_faults(lab: &mut Lab) {
     floating::create_set(lab);
     floating::start_ordinal(lab, Pod(1, 'b'));
     lab.objects.create_egress("second", &SELECTED, SECOND);
+    lab.replicas.expect_realised(&SECOND, |_| true);
+    lab.expect_shared_udp_ports(&SECOND);
     let datagrams = Datagrams {
-        servers: PARTNER.map(|address| (Outside.enter(|| bind(address)), HashMap::new())),
+        servers: PARTNER.map(|address| (Outside.enter(|| bind(address)), HashSet::new())),
         flows: Vec::new(),
         misdelivered: Vec::new(),
     };
@@ -373,4 +391,8 @@ pub fn traffic_and_status_survive_random_faults(lab: &mut Lab) {
         run.strike(fault);
         run.check_recovery();
     }
+
+    // The shared ports open now, and must not be those of ended flows.
+    run.lab.expect_shared_udp_ports(&SECOND);
+    run.check_recovery();
 }

@@ -166,43 +166,6 @@ pub fn replies_that_reach_a_booting_node_take_no_port_from_their_pod(lab: &mut L
     assert_eq!(read_sources(), sources);
 }
 
-/// Each Pod overflows its block, so the two compete for the shared ports.
-pub fn a_new_pod_gets_no_port_of_a_deleted_one(lab: &mut Lab) {
-    lab.main_egress_on(2);
-    let servers = Outside.addresses().map(|address| {
-        Outside
-            .enter(|| UdpSocket::bind((address, 0)))
-            .expect("binds")
-    });
-    let open_flows = |pod: Host| {
-        let mut sources = std::collections::BTreeSet::new();
-        for (server, own) in servers.iter().zip(pod.addresses()) {
-            server
-                .set_read_timeout(Some(Duration::from_secs(5)))
-                .expect("Linux has it");
-            pod.enter(|| {
-                // The kernel keeps a port that is in the block, and gives up its search for a free
-                // one in a long run of used ones. So these are spread out, as ephemeral ports are.
-                for port in (1_024..).step_by(23).take(2_600) {
-                    let client = UdpSocket::bind((own, port)).expect("binds");
-                    client
-                        .send_to(b"x", server.local_addr().expect("it is bound"))
-                        .expect("sends");
-                    sources.insert(server.recv_from(&mut [0]).expect("no flow is refused").1);
-                }
-            });
-        }
-        sources
-    };
-
-    let before = open_flows(CLIENT);
-    lab.objects.delete(Kind::Pod, "pod1a");
-    lab.objects.relabel(Pod(2, 'b'), "pod1a");
-    expect_sources(&[Pod(2, 'b')], MAIN);
-    lab.agent(2).expect_renewals(2);
-    assert_eq!(open_flows(Pod(2, 'b')).intersection(&before).count(), 0);
-}
-
 pub fn a_vip_moves_under_a_download_and_a_drain_does_not_take_it(lab: &mut Lab) {
     let vips = ["10.88.50.1", "fd88::50:1"].map(ip);
     Node(2).change_addresses("add", vips);

@@ -39,6 +39,7 @@ mod parties;
 mod paths;
 mod pod_ranges;
 mod ports;
+mod replies;
 mod restore;
 mod rollouts;
 mod routers;
@@ -182,7 +183,6 @@ const SITES: &[Case<Lab>] = &[
     case!(fabric::forwarded_replies_prove_a_gateway_that_ignores_probes),
     case!(fabric::a_connection_survives_the_return_to_a_node_that_died_before_its_sweep),
     case!(fabric::replies_that_reach_a_booting_node_take_no_port_from_their_pod),
-    case!(fabric::a_new_pod_gets_no_port_of_a_deleted_one),
     case!(fabric::a_vip_moves_under_a_download_and_a_drain_does_not_take_it),
     case!(fabric::ready_is_false_while_a_missing_agent_strands_its_pods),
     case!(chaos::traffic_and_status_survive_random_faults),
@@ -248,6 +248,13 @@ const IDENTITY: &[Case<Lab>] = &[
     case!(identity::only_the_connections_that_a_waiting_pod_opens_are_closed),
 ];
 
+/// The first case has an unused IP. The others wait for two minutes where they need shared ports.
+const REPLIES: &[Case<Lab>] = &[
+    case!(replies::a_new_pod_gets_no_tuple_of_a_deleted_one),
+    case!(replies::divided_blocks_and_new_pods_have_udp_after_a_failover_and_a_scan),
+    case!(replies::a_port_leads_to_its_pod),
+];
+
 const STORED: &[Case<Lab>] = &[
     case!(stored::three_replicas_of_each_release_agree_and_answer_as_it_did),
     case!(stored::a_member_below_the_floor_stops_all_service_until_it_is_gone),
@@ -284,6 +291,7 @@ fn main() -> ExitCode {
         Suite::new("errors", SCOPES),
         Suite::new("releases", STORED),
         Suite::new("links_of_pods", IDENTITY),
+        Suite::new("tuples", REPLIES),
         // A fourth lab beside those would starve all of them on two cores.
         Suite::new("sites", SITES).alone(),
         Suite::new("one_to_one", FLOATING).alone(),

@@ -11,12 +11,13 @@ use holdfast_e2e::lab::host::Host::{self, Pod};
 use holdfast_e2e::lab::host::{MAIN, MANY, NODES, PARTNER, SELECTED, V4, V6, of_many};
 use holdfast_e2e::lab::objects::applied_to;
 use holdfast_e2e::lab::route::{Connection, Route, expect_sources};
-use holdfast_e2e::lab::wait::until;
+use holdfast_e2e::lab::wait::{until, until_within};
 use serde_json::json;
 
 /// All Pods bind this port.
 const SHARED_PORT: u16 = 22_000;
 const PODS: [Host; 3] = [Pod(1, 'a'), Pod(3, 'a'), Pod(4, 'a')];
+const ATTEMPTS_MAX: usize = 8;
 const ATTEMPT: Option<Duration> = Some(Duration::from_millis(50));
 
 /// A Pod's UDP flow to a server that all Pods share. Each datagram has the Pod's name.
@@ -179,19 +180,18 @@ pub fn one_egress_keeps_its_ports(lab: &mut Lab) {
     }
 }
 
-fn bind_server(family: usize) -> UdpSocket {
+pub fn bind_server(family: usize) -> UdpSocket {
     let server = Host::Outside
         .enter(|| UdpSocket::bind((Host::Outside.addresses()[family], 0)))
         .expect("a socket");
     server
-        .set_read_timeout(Some(Duration::from_millis(500)))
+        .set_read_timeout(Some(Duration::from_millis(100)))
         .expect("Linux has it");
     server
 }
 
-/// Sends one datagram from each port, until one is lost. Returns the ports that the server has seen
-/// for them.
-fn send_from_ports(
+/// Sends from each port, until a flow fails. Returns the ports that the server has seen for them.
+pub fn send_from_ports(
     pod: Host,
     server: &UdpSocket,
     ports: std::ops::Range<u16>,
@@ -200,15 +200,27 @@ fn send_from_ports(
     let send = |port| {
         let client = UdpSocket::bind((pod.addresses()[usize::from(to.is_ipv6())], port))
             .expect("the port is free");
-        let (_, seen) = client
-            .send_to(&[0], to)
-            .and_then(|_| server.recv_from(&mut [0]))
-            .ok()?;
+        // A flow that draws a heard tuple loses that datagram.
+        let (_, seen) = (0..ATTEMPTS_MAX).find_map(|_| {
+            client.send_to(&[0], to).ok()?;
+            server.recv_from(&mut [0]).ok()
+        })?;
         assert!(MAIN.contains(&seen.ip()), "{seen}");
         server.send_to(&[0], seen).expect("a route");
         Some((port, seen.port()))
     };
     pod.enter(|| ports.map_while(send).collect())
+}
+
+/// Waits until the IPs of `main` have shared ports, and these Pods' UDP flows use their blocks.
+pub fn expect_certified_blocks(lab: &Lab, pods: &[Host]) {
+    lab.expect_shared_udp_ports(&MAIN);
+    for (pod, family) in pods.iter().flat_map(|pod| [(*pod, V4), (*pod, V6)]) {
+        let send = || send_from_ports(pod, &bind_server(family), 9_999..10_000);
+        until(&format!("{pod} has its block"), send, |seen| {
+            seen.values().any(|port| *port < 33_280)
+        });
+    }
 }
 
 /// On a busy machine, thousands of flows take longer than the 30 s for which conntrack keeps the
@@ -270,6 +282,7 @@ pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover
     lab.main_egress_on(2);
     add_idle_pods(lab);
     keep_udp_flows(lab);
+    expect_certified_blocks(lab, &PODS);
     let servers = [V4, V6].map(bind_server);
     let ranges = [(V4, 600..630), (V4, 10_000..11_000), (V6, 10_000..12_500)];
     let cases: Vec<_> = ranges
@@ -302,14 +315,39 @@ pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover
         assert_eq!(changed, None, "the move to node{node} keeps all ports");
     }
 
-    // The next leader learns from the agents which shared ports are in use.
+    // The next leader has the certificates from the ledger.
     lab.replicas.kill(lab.replicas.group.leader());
     Cut::off_the_lan(2);
     lab.agent(2).kill();
     lab.expect_takeover(2);
     expect_sources(&PODS, MAIN);
-    let later = send_all();
+
+    // A flow in its block keeps its port, and the server goes on sending to the others.
     let is_shared = |port: u16| matches!(port, 512..1024 | 33_280..);
+    let (shared, in_blocks): (Vec<_>, Vec<_>) =
+        first.iter().partition(|((_, port), _)| is_shared(*port));
+    assert!(!shared.is_empty() && !in_blocks.is_empty());
+    for &(&(family, seen), &(pod, own)) in &in_blocks {
+        let again = send_from_ports(pod, &servers[family], own..own + 1);
+        assert_eq!(again, [(own, seen)].into(), "{pod}");
+    }
+    let send_late_replies = || {
+        for ((family, port), _) in &shared {
+            servers[*family]
+                .send_to(&[0], (MAIN[*family], *port))
+                .expect("a route");
+        }
+        std::thread::sleep(Duration::from_secs(1));
+        lab.is_listening(&MAIN)
+    };
+    until_within(
+        Duration::from_secs(125),
+        "no host listens",
+        send_late_replies,
+        |it| !it,
+    );
+
+    let later = send_all();
     for (key @ (_, port), owner) in &first {
         assert_eq!(
             later.get(key),
@@ -317,12 +355,12 @@ pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover
             "the owner of {key:?}"
         );
     }
-    assert!(first.keys().any(|(_, port)| !is_shared(*port)));
 }
 
 pub fn exhaustion_names_the_pod(lab: &mut Lab) {
     lab.main_egress_on(2);
     keep_udp_flows(lab);
+    expect_certified_blocks(lab, &PODS);
     let server = bind_server(V4);
     let passed = send_from_ports(Pod(1, 'a'), &server, 2_000..30_000).len();
     println!("{passed} flows passed");
