@@ -125,23 +125,19 @@ impl Balancer {
     ) -> Option<IpAddr> {
         let Users { count, blocks } = self.users.entry(source).or_default();
         *count += 1;
-        if blocks.claim_block(pod, previous_block) {
-            self.certificates.add_pod(source, pod, name, previous_block);
-            return None;
+
+        let mut halved = None;
+        if !blocks.claim_block(pod, previous_block) {
+            halved = blocks.allocate_block(pod, |block| self.certificates.is_clean(source, block));
         }
 
-        let halved = blocks.allocate_block(pod, |block| self.certificates.is_clean(source, block));
-        if let Some(other) = halved
-            && let Some(member) = self.certificates.find_member(source, other)
-        {
-            let half = blocks.block_of(other).unwrap_or(0);
-            member.pod.log_ports(source, "all", half);
-            self.certificates.halve_block(source, other, half);
+        let find_block = |pod| blocks.block_of(pod).unwrap_or(0);
+        if let Some(other) = halved {
+            self.certificates
+                .halve_block(source, other, find_block(other));
         }
-
-        let block = blocks.block_of(pod).unwrap_or(0);
-        name.log_ports(source, "all", block);
-        self.certificates.add_pod(source, pod, name, block);
+        self.certificates
+            .add_pod(source, pod, name, find_block(pod));
         halved
     }
 
@@ -150,9 +146,7 @@ impl Balancer {
             users.count -= 1;
             users.blocks.release_block(pod);
         }
-        if let Some(member) = self.certificates.remove_pod(source, pod) {
-            member.pod.log_ports(source, "all", 0);
-        }
+        self.certificates.remove_pod(source, pod);
     }
 
     /// An IP without Pods keeps the order of its released blocks for as long as it is available.

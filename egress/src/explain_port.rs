@@ -77,12 +77,9 @@ pub fn describe_floating_ip(item: &Item, target: Option<&Target>) -> ExplainPort
     }
 }
 
-pub fn describe_egress_port(
-    source: SocketAddr,
-    keeps_ports: bool,
-    routes: &Routes,
-) -> ExplainPortResponse {
+pub fn describe_egress_port(source: SocketAddr, routes: &Routes) -> ExplainPortResponse {
     let (address, port) = (source.ip(), source.port());
+    let keeps_ports = routes.certificates().keeps_ports(address);
     let is_shared = keeps_ports || is_in_block(port, SHARED_BLOCK);
 
     let members = routes.certificates().list_members(address);
@@ -94,7 +91,7 @@ pub fn describe_egress_port(
     users.sort_by_key(|&(role, member, _)| (role, &member.pod.name));
 
     let owner = users.first().filter(|(role, ..)| *role == Role::Owner);
-    let (kind, text) = if let Some((_, member, _)) = owner {
+    let (kind, mut text) = if let Some((_, member, _)) = owner {
         let name = member.pod.name.as_deref().unwrap_or(&member.pod.uid);
         let ports = SourcePorts::of(member.block).map(|it| it.to_string());
         let ports = ports.unwrap_or_default();
@@ -124,6 +121,11 @@ pub fn describe_egress_port(
             "is in no Pod's block now; the leader's log has its earlier owners".to_owned(),
         )
     };
+
+    if let Some((_, member, _)) = users.iter().find(|(role, ..)| *role == Role::Spare) {
+        let name = member.pod.name.as_deref().unwrap_or(&member.pod.uid);
+        text = format!("{text}; for UDP, it is Pod {name}'s");
+    }
 
     let pods = users
         .into_iter()

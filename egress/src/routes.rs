@@ -391,9 +391,9 @@ impl Routes {
         &mut self.balancer.certificates
     }
 
-    /// Whether any agent preserves all source ports.
-    pub fn has_port_preserving_node(&self) -> bool {
-        !self.balancer.port_preserving_nodes.is_empty()
+    /// The Nodes whose agents preserve all source ports.
+    pub fn port_preserving_nodes(&self) -> &HashSet<Name> {
+        &self.balancer.port_preserving_nodes
     }
 
     fn restore_sources(&mut self, address: IpAddr) {
@@ -509,6 +509,10 @@ impl Routes {
                 .into_iter()
                 .for_each(|address| self.update_indexes(address, true));
         }
+    }
+
+    pub fn retain_port_preserving_nodes(&mut self, exists: impl Fn(&Name) -> bool) {
+        self.balancer.port_preserving_nodes.retain(exists);
     }
 
     /// Reads the balance mode of each Egress and the zone of each Node from the ledger.

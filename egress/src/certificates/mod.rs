@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Instant;
 
-use holdfast_api::ports::TUPLE_LIFETIME;
+use holdfast_api::ports::{SourcePorts, TUPLE_LIFETIME};
 use holdfast_api::v1::{PortAudit, PortCertificate};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::ports::{PortsRow, PutPorts};
@@ -26,8 +26,9 @@ pub struct Hosting<'a> {
     /// The Node to which it is assigned.
     pub node: Option<&'a Name>,
     pub is_hosted: bool,
-    /// Whether that Node may give out any port, as with `source-ports: keep`.
-    pub is_exempt: bool,
+    /// With either of these, that Node may give out any port.
+    pub keeps_ports: bool,
+    pub has_old_agent: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -49,6 +50,7 @@ struct Ip {
     mode: Mode,
     node: Option<Name>,
     is_hosted: bool,
+    keeps_ports: bool,
     /// Since when it has had no Node.
     idle_since: Option<Instant>,
     /// The last audit of its present host.
@@ -58,6 +60,16 @@ struct Ip {
 impl Ip {
     fn needs_certificates(&self) -> bool {
         matches!(self.mode, Mode::Unused | Mode::Guarded)
+    }
+
+    /// Logs the ports that a member has now.
+    fn log_block(&self, address: IpAddr, pod_ip: IpAddr) {
+        let Some(member) = self.certificates.members.get(&pod_ip) else {
+            return;
+        };
+        let block = SourcePorts::of(member.block).filter(|_| !self.keeps_ports);
+        let ports = block.map_or("shared".to_owned(), |ports| ports.to_string());
+        member.pod.log_ports(address, "all", &ports);
     }
 
     /// Whether its flows have timed out, as far as any NAT could tell.
@@ -219,9 +231,16 @@ impl Certificates {
             ip.certificates.clean_all(serial);
         }
 
-        let ip = &self.ips[&address];
+        let ip = self.ips.get_mut(&address).expect("an unknown IP is unused");
+        if std::mem::replace(&mut ip.keeps_ports, hosting.keeps_ports) != hosting.keeps_ports {
+            ip.certificates
+                .members
+                .keys()
+                .for_each(|pod_ip| ip.log_block(address, *pod_ip));
+        }
+
         let mode = match ip.mode {
-            _ if hosting.is_exempt => Mode::Exempt,
+            _ if hosting.keeps_ports || hosting.has_old_agent => Mode::Exempt,
             Mode::Exempt => Mode::Unaudited(self.serial + 1),
             Mode::Guarded if is_upgrading && ip.is_unknown() && ip.may_lack_flows() => {
                 Mode::Unaudited(self.serial + 1)
@@ -285,24 +304,36 @@ impl Certificates {
     pub fn add_pod(&mut self, address: IpAddr, pod_ip: IpAddr, pod: PodName, block: u32) {
         let (ip, serial) = self.begin_change(address);
         ip.certificates.add_member(pod_ip, pod, block, serial);
+        ip.log_block(address, pod_ip);
     }
 
     pub fn halve_block(&mut self, address: IpAddr, pod_ip: IpAddr, half: u32) {
         let (ip, serial) = self.begin_change(address);
         ip.certificates.halve_block(pod_ip, half, serial);
+        ip.log_block(address, pod_ip);
     }
 
-    pub fn remove_pod(&mut self, address: IpAddr, pod_ip: IpAddr) -> Option<Member> {
+    pub fn remove_pod(&mut self, address: IpAddr, pod_ip: IpAddr) {
         let (ip, serial) = self.begin_change(address);
-        ip.certificates.remove_member(pod_ip, serial)
+        if let Some(member) = ip.certificates.remove_member(pod_ip, serial) {
+            member.pod.log_ports(address, "all", "none");
+        }
     }
 
-    /// The log names a Pod that was adopted from a route once the Pods are listed.
+    /// A Pod that was adopted from a route gets its name once the Pods are listed.
     pub fn rename_pod(&mut self, address: IpAddr, pod_ip: IpAddr, pod: PodName) {
-        let ip = self.ips.get_mut(&address);
-        if let Some(member) = ip.and_then(|ip| ip.certificates.members.get_mut(&pod_ip)) {
+        if let Some(ip) = self.ips.get_mut(&address)
+            && let Some(member) = ip.certificates.members.get_mut(&pod_ip)
+            && member.pod.name.is_none()
+            && pod.name.is_some()
+        {
             member.pod = pod;
+            ip.log_block(address, pod_ip);
         }
+    }
+
+    pub fn keeps_ports(&self, address: IpAddr) -> bool {
+        self.ips.get(&address).is_some_and(|ip| ip.keeps_ports)
     }
 
     pub fn list_members(&self, address: IpAddr) -> impl Iterator<Item = (&IpAddr, &Member)> {
@@ -310,7 +341,7 @@ impl Certificates {
         ip.flat_map(|ip| &ip.certificates.members)
     }
 
-    pub fn find_member(&self, address: IpAddr, pod_ip: IpAddr) -> Option<&Member> {
+    fn find_member(&self, address: IpAddr, pod_ip: IpAddr) -> Option<&Member> {
         self.ips.get(&address)?.certificates.members.get(&pod_ip)
     }
 

@@ -32,9 +32,8 @@ impl PodName {
         hash_uid(&self.uid)
     }
 
-    /// Logs that the Pod has other ports now. Block 0 stands for none.
-    pub fn log_ports(&self, address: IpAddr, protocols: &str, block: u32) {
-        let ports = SourcePorts::of(block).map_or("none".to_owned(), |ports| ports.to_string());
+    /// The manual shows how to search these lines.
+    pub fn log_ports(&self, address: IpAddr, protocols: &str, ports: &str) {
         let pod = self.name.as_deref().unwrap_or_default();
         info!(%address, %ports, %protocols, %pod, uid = %self.uid, "a Pod's source ports have changed");
     }
@@ -47,6 +46,10 @@ fn hash_uid(uid: &str) -> Owner {
 fn contains_block(outer: u32, inner: u32) -> bool {
     let [outer, inner] = [outer, inner].map(list_cells);
     outer.start <= inner.start && inner.end <= outer.end
+}
+
+fn is_spare(block: u32) -> bool {
+    block != 0 && contains_block(SPARE_BLOCK, block)
 }
 
 /// A Pod IP that uses the egress IP.
@@ -287,22 +290,24 @@ impl IpCertificates {
     /// `serial`, and audit again.
     pub fn apply_audit(&mut self, audit: &PortAudit, serial: u64) -> bool {
         let before = self.to_row();
-        let has_revoked = self.revoke_foreign_blocks(serial);
+        let mut has_revoked = self.revoke_foreign_blocks(serial);
 
         let mut doubtful: RangeSet<u32> = list_contested(&audit.contested).collect();
         let recent = self.changed.iter().filter(|(_, at)| **at > audit.serial);
         doubtful.extend(recent.map(|(cells, _)| cells.clone()));
         doubtful.extend(self.certified.values().copied().map(list_cells));
 
-        let uncertified = self.list_uncertified_with_blocks();
-        for (address, block) in uncertified {
-            let cells = list_cells(block);
-            let has_other = self.find_certificate(&self.members[&address]) != 0;
-            if !has_other && !doubtful.overlaps(&cells) {
+        for (address, block) in self.list_uncertified_with_blocks() {
+            // A Pod with two IPs has only one certificate.
+            let other = self.find_certificate(&self.members[&address]);
+            if (other == 0 || is_spare(other)) && !doubtful.overlaps(&list_cells(block)) {
                 self.certify(address, block);
+                self.record_change(other, serial);
+                has_revoked |= other != 0;
             }
+
             // The audit has ignored the owner's own flows.
-            doubtful.insert(cells);
+            doubtful.insert(list_cells(block));
         }
 
         for all in [PODS_BLOCK, SPARE_BLOCK].map(list_cells) {
@@ -321,13 +326,16 @@ impl IpCertificates {
             .collect()
     }
 
-    /// Revokes each certificate that is not for its owner's present block. Returns whether a member
-    /// has lost one.
+    /// Revokes each certificate that is neither a member's block nor its spare. Returns whether a
+    /// member has lost one.
     fn revoke_foreign_blocks(&mut self, serial: u64) -> bool {
         let own: BTreeSet<(Owner, u32)> = self
             .members
             .values()
-            .map(|member| (member.pod.hash(), member.block))
+            .flat_map(|member| {
+                let spare = Some(self.find_certificate(member)).filter(|it| is_spare(*it));
+                [member.block, spare.unwrap_or(0)].map(|block| (member.pod.hash(), block))
+            })
             .collect();
         let revoked: BTreeMap<Owner, u32> = self
             .certified
@@ -383,10 +391,10 @@ impl IpCertificates {
                 let is_own = |block| {
                     block == 0 || (member.block != 0 && contains_block(block, member.block))
                 };
-                if !is_own(usable) {
-                    member.pod.log_ports(egress_ip, "udp", usable);
+                if let Some(ports) = SourcePorts::of(usable).filter(|_| !is_own(usable)) {
+                    member.pod.log_ports(egress_ip, "udp", &ports.to_string());
                 } else if !is_own(before) {
-                    member.pod.log_ports(egress_ip, "udp", 0);
+                    member.pod.log_ports(egress_ip, "udp", "none");
                 }
             }
             usable != certified

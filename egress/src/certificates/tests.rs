@@ -28,12 +28,13 @@ impl Leader {
         }
     }
 
-    fn follow(&mut self, node: Option<&str>, is_exempt: bool) {
+    fn follow(&mut self, node: Option<&str>, keeps_ports: bool) {
         let node = node.map(Name::from);
         let hosting = Hosting {
             node: node.as_ref(),
             is_hosted: node.is_some(),
-            is_exempt,
+            keeps_ports,
+            has_old_agent: false,
         };
         self.certificates
             .follow_hosts(&[(IP, hosting)].into(), false, self.now);

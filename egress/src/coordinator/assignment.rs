@@ -54,7 +54,7 @@ impl Coordinator {
                 node: node.clone(),
                 is_hosted: state.host().is_some(),
                 has_failed,
-                epoch: item.assignment.epoch,
+                epoch: self.find_epoch(item, node),
                 keeps_ports: self.keeps_ports(item),
             });
             let exits = sources.entry(item.egress.clone()).or_default();
@@ -74,6 +74,13 @@ impl Coordinator {
             sources.entry(egress.clone()).or_default().push(exit);
         }
         self.routes.set_sources(sources);
+    }
+
+    /// The holder of an IP that is about to move has it in an earlier epoch than the ledger.
+    fn find_epoch(&self, item: &Item, node: &Name) -> u64 {
+        let agent = self.sessions.agents.get(node);
+        let assigned = agent.and_then(|agent| agent.assignment_of(item.address));
+        assigned.unwrap_or(&item.assignment).epoch
     }
 
     fn publish_states(&mut self, mut states: Vec<AddressState>, turn: Turn) {
@@ -171,8 +178,7 @@ impl Coordinator {
         Some(if item.is_floating() {
             explain_port::describe_floating_ip(item, self.floating.get(item.address))
         } else {
-            let keeps_ports = self.keeps_ports(item) || self.routes.has_port_preserving_node();
-            explain_port::describe_egress_port(source, keeps_ports, &self.routes)
+            explain_port::describe_egress_port(source, &self.routes)
         })
     }
 

@@ -420,6 +420,8 @@ impl Coordinator {
                 .forget_deleted_nodes(&self.placements);
             self.sandboxes
                 .retain(|node| self.placements.nodes.contains_key(node));
+            self.routes
+                .retain_port_preserving_nodes(|node| self.placements.nodes.contains_key(node));
             self.is_round_due |= self
                 .cluster
                 .as_ref()
@@ -459,7 +461,8 @@ impl Coordinator {
             || self.health.has_faults()
             || self.failed_ips.has_timers()
             || self.readiness.has_timers()
-            || self.routes.certificates().has_expired_ip(turn.now);
+            || self.routes.certificates().has_expired_ip(turn.now)
+            || !self.routes.port_preserving_nodes().is_empty();
         self.bgp
             .prune_lost_nodes(|node| self.health.latest_report(node).is_some());
         self.review_traffic(turn.now);

@@ -1,6 +1,6 @@
 //! Connects the port certificates to the agents' reports and orders, and to the ledger.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Instant;
 
@@ -53,20 +53,25 @@ impl Coordinator {
         // COMPAT(0.7.0): that agent ignores certificates.
         let is_old = |node: &Name| self.streams.get(node).is_some_and(|it| !it.has_version);
 
+        let preserving = self.routes.port_preserving_nodes();
+        let kept: BTreeSet<IpAddr> = preserving
+            .iter()
+            .flat_map(|node| self.routes.ips_used_on(node))
+            .collect();
+
         let mut all = BTreeMap::<IpAddr, Hosting>::new();
         let items = self.placements.list_egress_ips().zip(states);
         for (item, state) in items.filter(|(item, _)| has_snat(item)) {
             // Static Egresses may share an IP.
-            let hosting = all.entry(item.address).or_insert(Hosting {
-                node: None,
-                is_hosted: false,
-                is_exempt: self.routes.has_port_preserving_node(),
-            });
+            let hosting = all.entry(item.address).or_default();
             if hosting.node.is_none() {
                 hosting.node = state.node();
                 hosting.is_hosted = state.host().is_some();
             }
-            hosting.is_exempt |= self.keeps_ports(item) || state.node().is_some_and(is_old);
+            hosting.has_old_agent |= state.node().is_some_and(is_old);
+            hosting.keeps_ports |= self.keeps_ports(item)
+                || kept.contains(&item.address)
+                || state.node().is_some_and(|node| preserving.contains(node));
         }
 
         let is_upgrading = !self.upgrading_nodes.is_empty();
@@ -129,7 +134,7 @@ impl Coordinator {
         }
 
         let hosted = report.carried.iter().filter(|it| it.realised);
-        used.extend(hosted.clone().map(|it| &it.address));
+        used.extend(hosted.map(|it| &it.address));
         used.extend(report.hand_overs.iter().map(|it| &it.address));
         used.extend(report.traffic.iter().flat_map(|it| &it.released));
 
@@ -149,15 +154,22 @@ impl Coordinator {
             .filter(|(_, host)| *host == node)
             .map(|(item, _)| (item.address, item.assignment.epoch))
             .collect();
-        for carried in hosted {
-            if let Ok(address) = carried.address.parse()
-                && epochs.get(&address) == Some(&carried.epoch)
-                && let Some(pods) = of_host.get_mut(&carried.address)
-            {
-                pods.retain(|(_, it)| it.is_none_or(|it| it.epoch == carried.epoch));
-                if !pods.is_empty() {
-                    certificates.adopt(address, pods);
-                }
+        // No other Node has had an IP since that of its placement, nor since a lease that is valid.
+        let carried: BTreeMap<_, _> = report.carried.iter().map(|it| (&it.address, it)).collect();
+
+        for (source, mut pods) in of_host {
+            let Ok(address) = source.parse() else {
+                continue;
+            };
+            let leased = carried.get(source).filter(|it| it.is_leased && it.realised);
+            let Some(epoch) = leased.map(|it| &it.epoch).or_else(|| epochs.get(&address)) else {
+                continue;
+            };
+
+            let own = carried.get(source).map(|it| it.epoch);
+            pods.retain(|(_, certificate)| certificate.map(|it| it.epoch).or(own) == Some(*epoch));
+            if !pods.is_empty() {
+                certificates.adopt(address, &pods);
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use holdfast_api::ports::TUPLE_LIFETIME;
 use tracing::warn;
@@ -12,6 +13,10 @@ use super::heard;
 use super::plan::{Plan, Verdict};
 use crate::netlink::conntrack::{Connection, Entry};
 use crate::netlink::socket::Netlink;
+
+/// No Node hosts an IP while its heard tuples are listed, and the kernel takes quadratic time for
+/// that. This is enough for about 60,000.
+const LISTING_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The connections of each of these addresses. `is_local` returns whether a Pod runs here.
 pub fn export_connections(
@@ -39,13 +44,18 @@ pub fn export_connections(
 
 /// Adds the heard tuples to the exported connections.
 pub fn add_heard_tuples(
-    netlink: &Netlink,
     exported: BTreeMap<IpAddr, Vec<Connection>>,
 ) -> BTreeMap<IpAddr, Knowledge> {
-    let read = heard::list_tuples(netlink).and_then(|tuples| {
+    if exported.is_empty() {
+        return BTreeMap::new();
+    }
+
+    let read = Netlink::open_netfilter().and_then(|netlink| {
+        let netlink = netlink.with_deadline(Instant::now() + LISTING_TIME_MAX);
+        let tuples = heard::list_tuples(&netlink)?;
         Ok((
             tuples,
-            heard::read_listening(netlink, exported.keys().copied())?,
+            heard::read_listening(&netlink, exported.keys().copied())?,
         ))
     });
     let (tuples, listening) = read.unwrap_or_else(|error| {

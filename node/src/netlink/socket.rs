@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
+use std::time::Instant;
 
 use netlink_packet_core::{
     DefaultNla, Emitable, NLA_F_NESTED, NLA_TYPE_MASK, NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE,
@@ -109,6 +110,7 @@ impl Requests {
 }
 
 pub struct Netlink {
+    deadline: Option<Instant>,
     socket: Socket,
     changes: Cell<u64>,
 }
@@ -132,6 +134,7 @@ impl Netlink {
         socket.set_non_blocking(true)?;
         socket.set_cap_ack(true)?;
         Ok(Netlink {
+            deadline: None,
             socket,
             changes: Cell::new(0),
         })
@@ -223,6 +226,14 @@ impl Netlink {
         }
     }
 
+    /// A socket whose requests fail from this time on, even in the middle of a listing.
+    pub fn with_deadline(self, deadline: Instant) -> Netlink {
+        Netlink {
+            deadline: Some(deadline),
+            ..self
+        }
+    }
+
     /// Returns the first error. All replies are still read, so that none is mistaken for that of a
     /// later request.
     pub fn send(&self, requests: &Requests, mut answer: impl FnMut(&[u8])) -> io::Result<()> {
@@ -230,6 +241,13 @@ impl Netlink {
         let mut result = Ok(());
         let mut datagram = Vec::with_capacity(DATAGRAM_MAX);
         loop {
+            if self
+                .deadline
+                .is_some_and(|deadline| Instant::now() >= deadline)
+            {
+                return Err(requests.annotate_error(0, &ErrorKind::TimedOut.into()));
+            }
+
             datagram.clear();
             match self.socket.recv(&mut datagram, 0) {
                 Ok(_) => {}

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::ports::TUPLE_LIFETIME;
+use holdfast_api::v1;
 use tracing::{debug, info};
 
 use super::DataPlane;
@@ -88,18 +89,25 @@ impl DataPlane {
             return;
         }
 
-        let exported = hand_over::add_heard_tuples(&self.netfilter, exported);
-        let hand_overs = exported.into_iter().filter_map(|(address, known)| {
-            let claim = ended.remove(&address)?;
-            let mut hand_over = claim.continuity.into_hand_over(address, &known);
-
-            // A floating IP leaves only when its Pod has gone, so no Node could continue them.
-            if claim.is_floating {
-                hand_over.connections.clear();
-            }
-            Some(hand_over)
+        // A floating IP leaves only when its Pod has gone, so no Node could continue its connections.
+        let (floating, exported): (BTreeMap<_, _>, _) = exported
+            .into_iter()
+            .partition(|(address, _)| ended.get(address).is_some_and(|claim| claim.is_floating));
+        let empty = floating.into_keys().map(|address| v1::HandOver {
+            address: address.to_string(),
+            ..v1::HandOver::default()
         });
-        let hand_overs: Vec<_> = hand_overs.collect();
+
+        let known = hand_over::add_heard_tuples(exported).into_iter();
+        let hand_overs = known.filter_map(|(address, known)| {
+            Some(
+                ended
+                    .remove(&address)?
+                    .continuity
+                    .into_hand_over(address, &known),
+            )
+        });
+        let hand_overs: Vec<_> = hand_overs.chain(empty).collect();
         let connections: usize = hand_overs
             .iter()
             .map(|hand_over| hand_over.connections.len())

@@ -32,8 +32,10 @@ pub(super) const COLLIDED: &str = "collided";
 /// The set of the Pods that keep their ports, and of their egress IPs.
 const KEEPING: &str = "keeping-ports";
 
-/// One server adds at most so many tuples in their lifetime, so that a scan leaves room for others.
+/// A server's IP adds so many tuples at once, and as many again in eight minutes. So a scan leaves
+/// room for other servers.
 const TUPLES_PER_SERVER: u32 = 32_768;
+const TUPLES_PER_HOUR: u32 = TUPLES_PER_SERVER * 60 / 8;
 const TIMEOUT: Option<Duration> = Some(TUPLE_LIFETIME);
 
 /// The IPs for which the Node listens, each with the time that is left.
@@ -132,18 +134,18 @@ fn add_unmatched_chain(table: &mut Table) {
                 .add_to_set(tuple, HEARD, TIMEOUT)
                 .discard()
         }),
+        for_both_families(|rule| rule.in_set(ips, CROWDED).goto("too-many")),
         for_both_families(|rule| rule.in_set(Destination, LISTENING).goto("unheard")),
-        for_both_families(|rule| rule.in_set(ips, CROWDED).goto("unheard")),
     ];
     table.add_chain(UNMATCHED, None, rules.concat());
 
-    table.add_map("tuples-added", SetKind::TupleIps, []);
+    table.add_map("tuples-added", SetKind::Dynamic, []);
     let mut unheard = Vec::new();
     let mut too_many = Vec::new();
     for rule in Family::BOTH.map(Rule::ip) {
-        let per_hour = TUPLES_PER_SERVER * 30;
         let [exact, others @ ..] = remember_tuple(&rule, Carrier::Reply, Destination);
-        let is_over = rule.exceeds_meter(ips, "tuples-added", per_hour, TUPLES_PER_SERVER);
+        let is_over =
+            rule.exceeds_meter(Source, "tuples-added", TUPLES_PER_HOUR, TUPLES_PER_SERVER);
 
         unheard.extend([is_over.goto("too-many"), exact]);
         too_many.extend(others);

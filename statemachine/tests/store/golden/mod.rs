@@ -145,7 +145,10 @@ fn keys() {
 
 #[test]
 fn rows() {
-    covers(&samples::rows(), samples::ROWS);
+    covers(
+        &[samples::rows(), samples::rows_of_version_7()].concat(),
+        samples::ROWS,
+    );
     let reasons: Vec<_> = samples::conflicts()
         .into_iter()
         .map(|conflict| conflict.why)
@@ -154,6 +157,7 @@ fn rows() {
 
     check_rows("row.hex", 5, samples::rows());
     check_rows("row-6.hex", NEWEST, samples::rows_of_version_6());
+    check_rows("row-7.hex", 7, samples::rows_of_version_7());
 
     // All other kinds have kept their layout.
     let changed: Vec<_> = samples::rows_of_version_6().iter().map(Row::kind).collect();

@@ -626,7 +626,6 @@ pub fn rows() -> Vec<Row> {
         Row::Displaced(DisplacedRow::new(7)),
         Row::Confirmed(ConfirmedRow::default()),
         Row::Floating(floating_row()),
-        Row::Ports(ports_row()),
     ]
 }
 
@@ -768,11 +767,11 @@ pub fn actions() -> Vec<Action> {
         Action::SetAsideFor(SetAsideReason::Record, vec![set_aside()]),
         Action::Confirm(vec![(v4(), 7)]),
         Action::Float(float()),
+        Action::Adopt(Adopt::Reopen),
+        Action::pool_with_options(put_pool(set_aside().pool), Vec::new(), pool_options()),
         Action::PutPorts(PutPorts {
             ips: vec![(v4(), Some(ports_row()))],
         }),
-        Action::Adopt(Adopt::Reopen),
-        Action::pool_with_options(put_pool(set_aside().pool), Vec::new(), pool_options()),
     ]);
     actions
 }
@@ -1447,6 +1446,10 @@ pub fn rejections() -> Vec<Rejection> {
         },
     ]);
     rejections
+}
+
+pub fn rows_of_version_7() -> Vec<Row> {
+    vec![Row::Ports(ports_row())]
 }
 
 fn ports_row() -> PortsRow {

@@ -1,6 +1,5 @@
 //! Switches that suppress ARP, routers that are half deaf, and what a move leaves behind.
 
-use std::net::UdpSocket;
 use std::time::Duration;
 
 use holdfast_e2e::harness::Kind;

@@ -25,7 +25,7 @@ fn open_flows(pod: Host, server: &UdpSocket, first: u16, count: u16) -> BTreeSet
         .flat_map(|port| send_from_ports(pod, server, port..port + 1).into_values())
         .collect();
 
-    assert_eq!(seen.len(), count.into(), "the flows of {pod}");
+    assert_eq!(seen.len(), usize::from(count), "the flows of {pod}");
     seen
 }
 

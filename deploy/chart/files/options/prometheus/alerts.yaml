@@ -298,7 +298,7 @@ spec:
             summary: "The connections of {{ $value }} egress IP(s) do not pass."
             description: "`kubectl holdfast egress list` says on which Node they stop, and at which step."
         - alert: HoldfastEgressTrafficDegraded
-          expr: sum by (namespace) (holdfast_gateway_traffic_faults{reason=~"PortsExhausted|AgentMissing|Filtered|Unanswered"}) > 0
+          expr: sum by (namespace) (holdfast_gateway_traffic_faults{reason=~"PortsExhausted|AwaitingPorts|AgentMissing|Filtered|Unanswered"}) > 0
           for: 10m
           labels:
             severity: warning
