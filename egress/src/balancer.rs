@@ -126,8 +126,10 @@ impl Balancer {
         let Users { count, blocks } = self.users.entry(source).or_default();
         *count += 1;
 
+        // A Pod may return with another IP, or with another Egress.
+        let certified = self.certificates.find_certified(source, &name);
         let mut halved = None;
-        if !blocks.claim_block(pod, previous_block) {
+        if !blocks.claim_block(pod, previous_block) && !blocks.claim_block(pod, certified) {
             halved = blocks.allocate_block(pod, |block| self.certificates.is_clean(source, block));
         }
 

@@ -59,9 +59,9 @@ pub struct Routes {
     reported: HashSet<Name>,
     /// The Nodes that have sent this leader any report.
     known_agents: HashSet<Name>,
-    /// For each Egress Node, the IPs of ended Pods whose routes it may still have, with their egress
-    /// IPs. It knows a Pod only by its IP, and would give those to the next one.
-    leftovers: HashMap<Name, BTreeMap<IpAddr, BTreeSet<IpAddr>>>,
+    /// For each Egress Node, the Pods whose routes it may still have, by IP and UID. It knows a Pod
+    /// only by its IP, and would give the next one its egress IP and its flows.
+    leftovers: HashMap<Name, BTreeMap<IpAddr, BTreeSet<Name>>>,
 }
 
 #[derive(Default)]
@@ -117,10 +117,9 @@ impl Routes {
             for source in had.intersection(&has) {
                 if is_successor {
                     self.balancer.remove_pod(*source, address);
-                    let halved = self.balancer.add_pod(*source, address, now.name(), 0);
-                    halved
-                        .into_iter()
-                        .for_each(|other| self.update_indexes(other, true));
+                    if let Some(halved) = self.balancer.add_pod(*source, address, now.name(), 0) {
+                        self.update_indexes(halved, true);
+                    }
                 } else {
                     self.balancer
                         .certificates
@@ -135,28 +134,24 @@ impl Routes {
         self.update_indexes(address, true);
     }
 
-    fn record_leftovers(&mut self, address: IpAddr, ended: &v1::PodRoute) {
-        let others = ended
-            .by_destination
-            .iter()
-            .map(|it| (&it.egress_node, &it.source));
-        for (node, source) in others.chain([(&ended.egress_node, &ended.source)]) {
-            if let Ok(source) = source.parse()
-                && *node != ended.node
-            {
+    fn record_leftovers(&mut self, address: IpAddr, route: &v1::PodRoute) {
+        let others = route.by_destination.iter().map(|it| &it.egress_node);
+        for node in others.chain([&route.egress_node]) {
+            if !node.is_empty() && *node != route.node {
                 let of_node = self.leftovers.entry(node.into()).or_default();
-                of_node.entry(address).or_default().insert(source);
+                of_node
+                    .entry(address)
+                    .or_default()
+                    .insert((&route.pod_uid).into());
             }
         }
     }
 
-    /// Whether an exit's Node may translate a Pod IP to another egress IP.
-    fn has_leftover(&self, address: IpAddr, exit: &Exit) -> bool {
-        let sources = self
-            .leftovers
-            .get(&exit.node)
-            .and_then(|of_node| of_node.get(&address));
-        sources.is_some_and(|sources| sources.iter().any(|source| *source != exit.address))
+    /// Whether an exit's Node may take a Pod for an earlier one with its IP.
+    fn has_leftover(&self, address: IpAddr, uid: &Name, exit: &Exit) -> bool {
+        let of_node = self.leftovers.get(&exit.node);
+        let uids = of_node.and_then(|of_node| of_node.get(&address));
+        uids.is_some_and(|uids| uids.iter().any(|other| other != uid))
     }
 
     /// Opens the way for the Pods whose predecessors' routes a Node has replaced by now.
@@ -181,8 +176,9 @@ impl Routes {
             self.leftovers.insert(node.clone(), kept);
         }
 
-        for address in replaced.into_keys() {
-            let Some(pod) = self.pods.get(&address) else {
+        for (address, uids) in replaced {
+            let was_held = |pod: &&RoutedPod| uids.iter().any(|uid| *uid != pod.selection.uid);
+            let Some(pod) = self.pods.get(&address).filter(was_held) else {
                 continue;
             };
             if let Some(unsent) = self.unsent.get_mut(&pod.selection.node) {
@@ -299,7 +295,8 @@ impl Routes {
                 .pods
                 .get(&address)
                 .map_or(self.is_listed, |it| *it.selection.uid != *route.pod_uid);
-            if is_local && has_ended {
+            // Whether an Egress Node's Pod has ended may be known only later.
+            if has_ended || !is_local {
                 self.record_leftovers(address, &route);
             }
 
@@ -695,8 +692,12 @@ impl Routes {
                 .pods
                 .get(&address)
                 .filter(|pod| pod.nodes().any(|it| it == node));
-            let is_open = |exit: &Exit| exit.node == *node || !self.has_leftover(address, exit);
-            let route = pod.map(|pod| pod.to_route(address, &self.balancer, Some(node), is_open));
+            let route = pod.map(|pod| {
+                let is_open = |exit: &Exit| {
+                    exit.node == *node || !self.has_leftover(address, &pod.selection.uid, exit)
+                };
+                pod.to_route(address, &self.balancer, Some(node), is_open)
+            });
             let is_unchanged =
                 digests
                     .as_mut()

@@ -301,6 +301,12 @@ impl Certificates {
         ip.is_some_and(|ip| ip.certificates.is_clean(block))
     }
 
+    /// The block that is certified for a Pod, or 0.
+    pub fn find_certified(&self, address: IpAddr, pod: &PodName) -> u32 {
+        let ip = self.ips.get(&address);
+        ip.map_or(0, |ip| ip.certificates.find_certificate(pod))
+    }
+
     pub fn add_pod(&mut self, address: IpAddr, pod_ip: IpAddr, pod: PodName, block: u32) {
         let (ip, serial) = self.begin_change(address);
         ip.certificates.add_member(pod_ip, pod, block, serial);

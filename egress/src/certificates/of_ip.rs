@@ -189,7 +189,7 @@ impl IpCertificates {
     pub fn remove_member(&mut self, address: IpAddr, serial: u64) -> Option<Member> {
         let member = self.members.remove(&address)?;
         self.record_change(member.block, serial);
-        self.record_change(self.find_certificate(&member), serial);
+        self.record_change(self.find_certificate(&member.pod), serial);
         Some(member)
     }
 
@@ -199,15 +199,15 @@ impl IpCertificates {
         }
     }
 
-    fn find_certificate(&self, member: &Member) -> u32 {
-        let certified = self.certified.get(&member.pod.hash());
+    pub fn find_certificate(&self, pod: &PodName) -> u32 {
+        let certified = self.certified.get(&pod.hash());
         certified.copied().unwrap_or(0)
     }
 
     /// The members that have no UDP ports while the host listens.
     pub fn list_uncertified(&self) -> impl Iterator<Item = (IpAddr, &Member)> {
         let members = self.members.iter().map(|(address, it)| (*address, it));
-        members.filter(|(_, member)| member.granted == 0 && self.find_certificate(member) == 0)
+        members.filter(|(_, member)| member.granted == 0 && self.find_certificate(&member.pod) == 0)
     }
 
     pub fn set_needs_spares(&mut self, needs_spares: bool) {
@@ -226,7 +226,7 @@ impl IpCertificates {
             let Some(member) = self.members.get(&address) else {
                 continue;
             };
-            if self.find_certificate(member) != 0 {
+            if self.find_certificate(&member.pod) != 0 {
                 continue;
             }
 
@@ -245,14 +245,14 @@ impl IpCertificates {
 
         let mut room = self.count_spare_cells();
         let demand = unserved.len() + NEW_PODS_MIN;
-        let share = u32::try_from(room / demand).unwrap_or(u32::MAX);
-        let size = 1 << share.clamp(1, SPARE_CELLS_MAX).ilog2();
+        let cells_each = u32::try_from(room / demand).unwrap_or(u32::MAX);
+        let size = 1 << cells_each.clamp(1, SPARE_CELLS_MAX).ilog2();
 
         for (lacks_block, address) in unserved {
             if is_first_round && lacks_block && room <= NEW_PODS_MIN {
                 break;
             }
-            if self.find_certificate(&self.members[&address]) != 0 {
+            if self.find_certificate(&self.members[&address].pod) != 0 {
                 continue;
             }
             let Some(spare) = self.find_spare(size).or_else(|| self.find_spare(1)) else {
@@ -299,7 +299,7 @@ impl IpCertificates {
 
         for (address, block) in self.list_uncertified_with_blocks() {
             // A Pod with two IPs has only one certificate.
-            let other = self.find_certificate(&self.members[&address]);
+            let other = self.find_certificate(&self.members[&address].pod);
             if (other == 0 || is_spare(other)) && !doubtful.overlaps(&list_cells(block)) {
                 self.certify(address, block);
                 self.record_change(other, serial);
@@ -319,7 +319,7 @@ impl IpCertificates {
 
     fn list_uncertified_with_blocks(&self) -> Vec<(IpAddr, u32)> {
         let others = self.members.iter().filter(|(_, member)| {
-            member.block != 0 && self.find_certificate(member) != member.block
+            member.block != 0 && self.find_certificate(&member.pod) != member.block
         });
         others
             .map(|(address, member)| (*address, member.block))
@@ -333,7 +333,7 @@ impl IpCertificates {
             .members
             .values()
             .flat_map(|member| {
-                let spare = Some(self.find_certificate(member)).filter(|it| is_spare(*it));
+                let spare = Some(self.find_certificate(&member.pod)).filter(|it| is_spare(*it));
                 [member.block, spare.unwrap_or(0)].map(|block| (member.pod.hash(), block))
             })
             .collect();

@@ -93,6 +93,28 @@ fn a_move_is_sent_to_the_node_of_the_pod_and_to_both_egress_nodes_alone() {
 }
 
 #[test]
+fn a_pod_that_reuses_an_ip_waits_until_its_egress_node_has_ended_its_predecessor() {
+    let mut routes = Routes::default();
+    routes.set_exits(&"e".into(), vec![exit(1, "b")]);
+    routes.set_all_pods([(pod_ip(1), pod("a", Some("e"), None))]);
+    routes.mark_applied(&"b".into(), 0);
+    for node in ["a", "b"] {
+        assert_eq!(order(&mut routes, node).routes[0].source, "192.0.2.1");
+    }
+
+    let successor = PodAddress {
+        uid: "next".into(),
+        ..pod("a", Some("e"), None)
+    };
+    routes.set_pod(pod_ip(1), Some(successor));
+    assert_eq!(order(&mut routes, "a").routes[0].source, "");
+    assert_eq!(order(&mut routes, "b").routes[0].pod_uid, "next");
+
+    routes.mark_applied(&"b".into(), 1);
+    assert_eq!(order(&mut routes, "a").routes[0].source, "192.0.2.1");
+}
+
+#[test]
 fn a_new_leader_routes_by_the_reports_of_agents_and_pods_keep_their_ports() {
     let mut routes = Routes::default();
     let [address, node, egress, source] = ["10.0.0.2", "a", "e", "192.0.2.1"].map(str::to_owned);

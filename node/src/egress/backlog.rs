@@ -58,6 +58,8 @@ impl Backlog {
                 })
                 .collect();
             (
+                // The leader holds a selected Pod back until its predecessor's route is replaced.
+                is_selected(route).then(|| route.pod_uid.clone()),
                 route.selected,
                 route.source.clone(),
                 route.egress_node.clone(),

@@ -173,9 +173,7 @@ impl Claims {
             let epoch = orders.assignments[&address].epoch;
             let is_leased = leased.covers(address);
             let claim = self.all.entry(address).or_insert_with(|| {
-                // The previous Node answered for a handed-over IP until a moment ago, so no other
-                // host has taken it.
-                let phase = if orders.hand_overs.contains_key(&address) {
+                let phase = if orders.is_handed_over(address) {
                     Phase::Clear
                 } else {
                     Claim::PROBING

@@ -108,6 +108,15 @@ impl Continuity {
         }
     }
 
+    /// The hand-over of an IP that this Node has never hosted, if it knows more than the next one.
+    pub fn pass_on(self, address: IpAddr) -> Option<v1::HandOver> {
+        let has_knowledge = !self.has_had_rules && self.listening < Some(TUPLE_LIFETIME);
+        has_knowledge.then(|| v1::HandOver {
+            needs_probe: true,
+            ..self.into_hand_over(address, &Knowledge::UNUSED)
+        })
+    }
+
     /// The hand-over of a released IP. A long one is cut at its end, so the connections that matter
     /// most come first.
     pub fn into_hand_over(self, address: IpAddr, exported: &Knowledge) -> v1::HandOver {
@@ -130,6 +139,7 @@ impl Continuity {
             epoch: 0,
             shared_block: Some(SHARED_UDP_BLOCK),
             listening_ms: listening.as_millis().try_into().ok(),
+            needs_probe: false,
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::netlink::ip::Networks;
 pub struct DesiredState {
     pub assignments: BTreeMap<IpAddr, v1::Assignment>,
     /// The connections of assigned IPs, until their claims take them.
-    pub hand_overs: BTreeMap<IpAddr, Knowledge>,
+    pub hand_overs: BTreeMap<IpAddr, v1::HandOver>,
     /// As in `NodeOrder.unused_ips`, for as long.
     pub unused_ips: BTreeSet<IpAddr>,
     /// The last `NodeOrder.ports_serial`.
@@ -113,13 +113,21 @@ impl DesiredState {
             .is_some_and(|assignment| assignment.epoch != 0 && assignment.egress != egress)
     }
 
+    /// Whether the previous Node answered for an IP until a moment ago, so that no other host has
+    /// taken it.
+    pub fn is_handed_over(&self, address: IpAddr) -> bool {
+        self.hand_overs
+            .get(&address)
+            .is_some_and(|it| !it.needs_probe)
+    }
+
     /// Passes what the leader knows of an IP's connections to its claim.
     pub fn pass_knowledge(&mut self, address: IpAddr, continuity: &mut Continuity) {
         if self.unused_ips.remove(&address) {
             continuity.receive(Knowledge::UNUSED);
         }
         if let Some(received) = self.hand_overs.remove(&address) {
-            continuity.receive(received);
+            continuity.receive(Knowledge::parse(address, &received));
         }
     }
 
@@ -228,8 +236,7 @@ impl DesiredState {
         for (address, hand_over) in key_by_address(order.hand_overs, |hand_over| &hand_over.address)
         {
             if self.assignments.contains_key(&address) {
-                self.hand_overs
-                    .insert(address, Knowledge::parse(address, &hand_over));
+                self.hand_overs.insert(address, hand_over);
             }
         }
 

@@ -289,7 +289,7 @@ impl Forwarder {
         self.can_remember = true;
 
         for (address, left) in std::mem::take(&mut plan.listening) {
-            if !left.is_zero() {
+            if !left.is_zero() && plan.exits.contains_key(&address) {
                 info!(%address, seconds = left.as_secs(), "listening for UDP flows that this Node does not know");
             }
         }

@@ -128,6 +128,21 @@ fn a_host_that_fails_before_its_report_leaves_no_doubt() {
 }
 
 #[test]
+fn an_unused_ip_that_moves_on_during_its_probes_needs_no_listening() {
+    let mut world = World::new(1, 3);
+    world.checker.ports.start_flows(egress_ip(0));
+    world.expect_within(5_000, "the assignment", |it| {
+        (0..3).any(|node| it.is_passing(node))
+    });
+    let next = usize::from(world.is_passing(0));
+    assert!(world.machines.iter().all(|it| !it.hosts_ip(egress_ip(0))));
+
+    assert!(world.pin_ip(0, next));
+
+    assert_eq!(world.finish_move(next, 3_000), (false, false));
+}
+
+#[test]
 fn the_next_egress_of_an_ip_has_udp_at_once() {
     let mut world = start_with_flows(3);
     for _ in 0..4 {

@@ -85,7 +85,7 @@ impl DataPlane {
         // An IP whose export fails is released all the same, and its next Node gets no connections.
         let exported = self.export_connections(&released, orders);
         let mut ended = self.claims.remove_withdrawn(orders);
-        if released.is_empty() {
+        if ended.is_empty() {
             return;
         }
 
@@ -107,7 +107,16 @@ impl DataPlane {
                     .into_hand_over(address, &known),
             )
         });
-        let hand_overs: Vec<_> = hand_overs.chain(empty).collect();
+        let mut hand_overs: Vec<_> = hand_overs.chain(empty).collect();
+
+        let unhosted = ended.into_iter();
+        hand_overs.extend(unhosted.filter_map(|(ip, claim)| claim.continuity.pass_on(ip)));
+        if released.is_empty() {
+            return self
+                .reporter
+                .send_status(&self.claims, &self.network, hand_overs);
+        }
+
         let connections: usize = hand_overs
             .iter()
             .map(|hand_over| hand_over.connections.len())

@@ -248,6 +248,8 @@ impl Plane {
                 let known = self.conntrack.remove_ip(address, now);
                 self.hand_overs
                     .push(claim.continuity.into_hand_over(address, &known));
+            } else {
+                self.hand_overs.extend(claim.continuity.pass_on(address));
             }
         }
     }
@@ -270,7 +272,7 @@ impl Plane {
             .iter()
             .map(|(address, it)| (*address, it.epoch));
         for (address, epoch) in epochs.collect::<Vec<_>>() {
-            let is_handed = self.orders.hand_overs.contains_key(&address);
+            let is_handed = self.orders.is_handed_over(address);
             let claim = self.claims.entry(address).or_insert_with(|| {
                 taken += 1;
                 Claim {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::Lab;
-use super::host::{Host, NODES, V4};
+use super::host::{Host, MAIN, NODES, V4};
 use super::wait::PATIENCE;
 
 /// The shared ports of an egress IP suffice for so many flows to one server.
@@ -25,6 +25,7 @@ pub struct Crowd {
 impl Crowd {
     /// Opens at least `count` flows.
     pub fn open(lab: &mut Lab, pod: Host, count: usize) -> Crowd {
+        lab.expect_shared_udp_ports(&MAIN);
         let files = getrlimit(Resource::Nofile).maximum;
         setrlimit(
             Resource::Nofile,

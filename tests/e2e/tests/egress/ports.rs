@@ -78,6 +78,7 @@ impl Flow<'_> {
 /// change hands.
 pub fn no_pod_receives_the_traffic_of_another_after_a_failover(lab: &mut Lab) {
     lab.main_egress_on(2);
+    expect_certified_blocks(lab, &PODS);
     let servers = PARTNER.map(|address| {
         Host::Outside
             .enter(|| UdpSocket::bind((address, 0)))
@@ -347,13 +348,13 @@ pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover
         |it| !it,
     );
 
-    let later = send_all();
-    for (key @ (_, port), owner) in &first {
-        assert_eq!(
-            later.get(key),
-            Some(owner).filter(|_| !is_shared(*port)),
-            "the owner of {key:?}"
-        );
+    for (key @ (_, port), (pod, _)) in send_all() {
+        if let Some((earlier, _)) = first.get(&key) {
+            assert!(
+                !is_shared(port) && *earlier == pod,
+                "{pod} has {key:?} of {earlier}"
+            );
+        }
     }
 }
 

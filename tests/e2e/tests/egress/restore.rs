@@ -13,6 +13,8 @@ use holdfast_e2e::lab::verdict::verdict;
 use holdfast_e2e::lab::{LEASE, Lab};
 use serde_json::json;
 
+use crate::ports::expect_certified_blocks;
+
 /// An Egress, its Pods, its IPs and their Node.
 type Tenant = (&'static str, &'static [Host], Dual, u8);
 
@@ -121,4 +123,7 @@ fn expect_recovery(lab: &mut Lab, flows: &[Flows]) {
         ]),
         Ok(())
     );
+
+    // The restore has voided the port certificates, and the host's audit brings them back.
+    expect_certified_blocks(lab, AT_THE_LOSS[0].1);
 }
