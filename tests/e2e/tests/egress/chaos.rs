@@ -17,7 +17,7 @@ use holdfast_e2e::lab::objects::applied_to;
 use holdfast_e2e::lab::pool::{ConnectionPool, churn_connections, listen};
 use holdfast_e2e::lab::route::{Connection, Route, expect_sources};
 use holdfast_e2e::lab::ticker::Ticker;
-use holdfast_e2e::lab::wait::until;
+use holdfast_e2e::lab::wait::{until, until_within};
 use holdfast_test_support::seed;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -123,6 +123,8 @@ struct Run<'a> {
     /// The connections of the busy Pod, most of which are on shared ports.
     pools: Vec<ConnectionPool>,
     recreations: BTreeMap<u8, u8>,
+    /// How often each Pod has opened its flows.
+    starts: BTreeMap<Tag, usize>,
     floating_node: u8,
 }
 
@@ -154,6 +156,7 @@ impl Run<'_> {
         }
 
         let tag = [node, self.recreations.get(&node).copied().unwrap_or(0)];
+        *self.starts.entry(tag).or_default() += 1;
         let Datagrams { servers, flows, .. } = &mut *self.datagrams.state();
         let ends = servers
             .iter()
@@ -316,10 +319,11 @@ impl Run<'_> {
         select(self.lab, &usual);
     }
 
-    /// Every flow must be answered. While a host listens, a recreated Pod may have a spare block.
+    /// Every flow must be answered. While a host listens, a recreated Pod may have only a spare block.
+    /// After a power cut of its Node, its own earlier flows may fill that.
     fn expect_answers(&self) {
         let now = Some(Instant::now());
-        let find_stuck = || {
+        let find_stuck = |is_patient: bool| {
             let mut answered = BTreeMap::<_, usize>::new();
             for flow in &self.datagrams.state().flows {
                 let is_ipv6 = flow.socket.local_addr().expect("it is bound").is_ipv6();
@@ -330,10 +334,21 @@ impl Run<'_> {
             answered.into_iter().find(|&((tag, is_ipv6), count)| {
                 let may_have_spare =
                     || tag[1] > 0 && self.lab.is_listening(&[SECOND[usize::from(is_ipv6)]]);
-                count < FLOWS_PER_FAMILY && (count < SPARE_PORTS_MIN || !may_have_spare())
+                let is_served = count >= SPARE_PORTS_MIN || (is_patient && self.starts[&tag] > 1);
+                count < FLOWS_PER_FAMILY && !(is_served && may_have_spare())
             })
         };
-        until("every flow is answered", find_stuck, Option::is_none);
+        until(
+            "every flow is answered",
+            || find_stuck(true),
+            Option::is_none,
+        );
+        until_within(
+            Duration::from_secs(130),
+            "no Pod waits",
+            || find_stuck(false),
+            Option::is_none,
+        );
     }
 
     fn check_recovery(&mut self) {
@@ -381,6 +396,7 @@ pub fn traffic_and_status_survive_random_faults(lab: &mut Lab) {
         connections: BTreeMap::new(),
         pools: Vec::new(),
         recreations: BTreeMap::new(),
+        starts: BTreeMap::new(),
         floating_node: 1,
     };
     run.check_recovery();
