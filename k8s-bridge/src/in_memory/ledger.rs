@@ -153,14 +153,24 @@ impl InMemory {
         self.0.entries.load(Ordering::Relaxed)
     }
 
+    /// The ledger's clock stands still otherwise.
+    pub fn pass_time(&self, millis: u64) {
+        let now = self.read(|rows| rows.tables().clock().time);
+        self.apply_entry_at(Vec::new(), now + millis);
+    }
+
     fn apply_entry(&self, commands: Vec<Command>) -> Outcomes {
+        self.apply_entry_at(commands, 1_796_025_600_000)
+    }
+
+    fn apply_entry_at(&self, commands: Vec<Command>, proposed_at: u64) -> Outcomes {
         self.0.entries.fetch_add(1, Ordering::Relaxed);
         let mut rows = self.0.rows.write();
         let index = rows.tables().clock().revision + 100;
         let applied = rows.apply(&Entry {
             index,
             term: self.0.leads.borrow().unwrap_or(1),
-            proposed_at: 1_796_025_600_000,
+            proposed_at,
             commands,
         });
         self.0.changes.lock().extend(applied.changes);

@@ -458,7 +458,8 @@ impl History {
             .ledger
             .read(|ledger| !ledger.tables().lost().is_empty())
         {
-            cluster.run_for(90).await;
+            cluster.ledger.pass_time(90_000);
+            cluster.run_for(5).await;
         }
         self.check_owners(&cluster, &had, &taken)?;
 
