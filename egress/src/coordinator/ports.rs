@@ -83,11 +83,12 @@ impl Coordinator {
     /// Call before the report's routes and its traffic are taken.
     pub(super) fn record_ports(&mut self, node: &Name, report: &v1::NodeReport) {
         let has_version = self.streams.get(node).is_none_or(|it| it.has_version);
-        self.has_changed |= if report.is_upgrading || !has_version {
-            self.upgrading_nodes.insert(node.clone())
+        if report.is_upgrading || !has_version {
+            self.has_changed |= self.upgrading_nodes.is_empty();
+            self.upgrading_nodes.insert(node.clone());
         } else {
-            self.upgrading_nodes.remove(node)
-        };
+            self.upgrading_nodes.remove(node);
+        }
 
         if report.obeyed == 0 {
             self.record_earlier_hosting(node, report);

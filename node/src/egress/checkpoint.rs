@@ -111,6 +111,13 @@ impl Checkpoint {
         orders
     }
 
+    /// Whether an agent of 0.8.0 or later has written it.
+    pub fn has_selectors(&self) -> bool {
+        self.topology
+            .as_ref()
+            .is_some_and(|topology| topology.selectors.is_some())
+    }
+
     pub fn list_other_ranges(&self) -> Networks {
         parse_all(&self.other_ranges).into_iter().collect()
     }

@@ -123,7 +123,7 @@ pub struct DataPlane {
     /// Whether the last pass got as far as writing the rules.
     has_rules: bool,
     last_flush: Option<Instant>,
-    /// COMPAT(0.7.0): when the agent last had the tables or the routes of that release.
+    /// COMPAT(0.7.0): as in `NodeReport.is_upgrading`, when that last was so.
     upgraded_at: Option<Instant>,
     /// The next pass reports these with the Node's health.
     drops: Drops,
@@ -205,7 +205,8 @@ impl DataPlane {
         state.readings().only_hosts_ips = forwarder.is_none();
         state.readings().routes = routes;
 
-        let is_upgrading = !inherited.is_empty() && !inherited.has_chain(UNMATCHED);
+        let has_old_tables = !inherited.is_empty() && !inherited.has_chain(UNMATCHED);
+        let is_upgrading = options.forwards() && (has_old_tables || !checkpoint.has_selectors());
         let mut reporter = Reporter::new(statuses, state.clone());
         reporter.next.report.is_upgrading = is_upgrading;
 
