@@ -168,6 +168,7 @@ fn the_largest_hand_over_fits_into_a_report() {
         source_port: u16::MAX.into(),
         timeout_seconds: u32::MAX,
         tcp_state: 9,
+        owner: Some(u32::MAX),
     };
 
     let size = v1::HandOver {

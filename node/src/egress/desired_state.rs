@@ -8,7 +8,7 @@ use holdfast_api::gateway::digest_mapping;
 use holdfast_api::v1;
 use ipnet::IpNet;
 
-use super::continuity::{Continuity, Knowledge};
+use super::continuity::Continuity;
 use super::identity::{Cluster, LocalPods, Selectors};
 use crate::netlink::ip::Networks;
 
@@ -124,10 +124,10 @@ impl DesiredState {
     /// Passes what the leader knows of an IP's connections to its claim.
     pub fn pass_knowledge(&mut self, address: IpAddr, continuity: &mut Continuity) {
         if self.unused_ips.remove(&address) {
-            continuity.receive(Knowledge::UNUSED);
+            continuity.receive_unused();
         }
         if let Some(received) = self.hand_overs.remove(&address) {
-            continuity.receive(Knowledge::parse(address, &received));
+            continuity.receive(address, &received);
         }
     }
 

@@ -200,14 +200,15 @@ impl Forwarder {
         address: IpAddr,
         claim: &mut Claim,
     ) -> io::Result<bool> {
-        let pending = claim.continuity.pending_import();
+        let find_uid = |pod| Some(plan.pods.get(&pod)?.route.pod_uid.as_str());
+        let pending = claim.continuity.list_imports(find_uid);
         if pending.is_empty() {
             return Ok(false);
         }
 
         let began = Instant::now();
         let import = self.state.time_step("conntrack", || {
-            let import = hand_over::import_connections(netfilter, plan, pending)?;
+            let import = hand_over::import_connections(netfilter, plan, &pending)?;
             heard::remember_flows(&self.commands, &import.untracked);
             io::Result::Ok(import)
         })?;

@@ -142,6 +142,10 @@ impl Machine {
         self.passing_ips().contains(&ip) && self.boot.conntrack.read_version(ip).is_some()
     }
 
+    pub fn is_probing(&self, ip: IpAddr) -> bool {
+        self.process.as_ref().is_some_and(|it| it.is_probing(ip))
+    }
+
     pub fn programmed_floating_ips(&self) -> Option<Vec<v1::FloatingIp>> {
         self.process.as_ref()?.programmed_floating_ips()
     }

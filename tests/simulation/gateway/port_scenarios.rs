@@ -128,18 +128,22 @@ fn a_host_that_fails_before_its_report_leaves_no_doubt() {
 }
 
 #[test]
-fn an_unused_ip_that_moves_on_during_its_probes_needs_no_listening() {
-    let mut world = World::new(1, 3);
-    world.checker.ports.start_flows(egress_ip(0));
-    world.expect_within(5_000, "the assignment", |it| {
-        (0..3).any(|node| it.is_passing(node))
-    });
-    let next = usize::from(world.is_passing(0));
-    assert!(world.machines.iter().all(|it| !it.hosts_ip(egress_ip(0))));
+fn an_unused_ip_that_moves_on_needs_no_listening_once_its_node_probes() {
+    for is_probing in [false, true] {
+        let mut world = World::new(1, 3);
+        world.checker.ports.start_flows(egress_ip(0));
+        world.expect_within(5_000, "the assignment", |it| {
+            (0..3).any(|node| it.is_passing(node))
+                && it.machines.iter().any(|it| it.is_probing(egress_ip(0))) == is_probing
+        });
+        let next = usize::from(world.is_passing(0));
+        assert!(world.machines.iter().all(|it| !it.hosts_ip(egress_ip(0))));
 
-    assert!(world.pin_ip(0, next));
+        assert!(world.pin_ip(0, next));
 
-    assert_eq!(world.finish_move(next, 3_000), (false, false));
+        assert_eq!(world.finish_move(next, 3_000), (false, !is_probing));
+        world.expect_udp(0);
+    }
 }
 
 #[test]

@@ -99,13 +99,10 @@ impl DataPlane {
         });
 
         let known = hand_over::add_heard_tuples(exported).into_iter();
+        let find_uid = |pod| self.forwarder.as_ref()?.find_owner(pod);
         let hand_overs = known.filter_map(|(address, known)| {
-            Some(
-                ended
-                    .remove(&address)?
-                    .continuity
-                    .into_hand_over(address, &known),
-            )
+            let claim = ended.remove(&address)?;
+            Some(claim.continuity.into_hand_over(address, known, find_uid))
         });
         let mut hand_overs: Vec<_> = hand_overs.chain(empty).collect();
 
@@ -161,10 +158,11 @@ impl DataPlane {
             .filter(|address| self.claims.leased.covers(*address) && !self.leased.covers(*address))
             .collect();
         for (address, connections) in self.export_connections(&hosted, orders) {
+            let find_uid = |pod| self.forwarder.as_ref()?.find_owner(pod);
             self.claims
                 .all
                 .entry(address)
-                .and_modify(|claim| claim.continuity.suspend(connections));
+                .and_modify(|claim| claim.continuity.suspend(connections, find_uid));
         }
         self.claims.leased.clone_from(&self.leased);
         Ok(())

@@ -131,6 +131,17 @@ impl Conntrack {
         pods.map(|(pod, (uid, _))| (uid.clone(), *pod)).collect()
     }
 
+    /// The UID of each Pod that has rules, by IP.
+    pub(super) fn list_owners(&self, address: IpAddr) -> BTreeMap<IpAddr, String> {
+        let kernel = self.0.lock();
+        let pods = kernel
+            .tables
+            .get(&address)
+            .into_iter()
+            .flat_map(|it| &it.pods);
+        pods.map(|(pod, (uid, _))| (*pod, uid.clone())).collect()
+    }
+
     /// Opens a flow in each block that a Pod may use, and returns their sources. `choice` picks
     /// the ports.
     pub fn open_flows(

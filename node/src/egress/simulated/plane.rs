@@ -245,9 +245,11 @@ impl Plane {
             self.orders.has_withdrawn(*address, it.epoch)
         }) {
             if claim.probed_until.is_none() {
+                let owners = self.conntrack.list_owners(address);
+                let find_uid = |pod| owners.get(&pod).map(String::as_str);
                 let known = self.conntrack.remove_ip(address, now);
                 self.hand_overs
-                    .push(claim.continuity.into_hand_over(address, &known));
+                    .push(claim.continuity.into_hand_over(address, known, find_uid));
             } else {
                 self.hand_overs.extend(claim.continuity.pass_on(address));
             }
@@ -300,10 +302,12 @@ impl Plane {
             }
 
             let continuity = &mut claim.continuity;
+            let pods = pods.remove(address).unwrap_or_default();
+            let imports = continuity.list_imports(|pod| Some(pods.get(&pod)?.0.as_str()));
             self.conntrack.program(
                 *address,
-                pods.remove(address).unwrap_or_default(),
-                continuity.pending_import(),
+                pods,
+                &imports,
                 continuity.pending_listening(),
                 now,
             );
@@ -456,6 +460,11 @@ impl Plane {
                 .cloned()
                 .collect()
         })
+    }
+
+    pub fn is_probing(&self, address: IpAddr) -> bool {
+        let claim = self.claims.get(&address);
+        claim.is_some_and(|it| it.probed_until.is_some())
     }
 
     /// The map of floating IPs in the kernel. `None` while the previous agent's tables are in use.

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -99,6 +100,10 @@ impl Process {
 
     pub fn has_transaction(&self) -> bool {
         !self.transactions.is_empty()
+    }
+
+    pub fn is_probing(&self, address: IpAddr) -> bool {
+        self.plane.is_probing(address)
     }
 
     /// The map of floating IPs, once this process has programmed one.
