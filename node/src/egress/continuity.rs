@@ -35,7 +35,8 @@ impl Flow {
 }
 
 fn hash_uid(uid: &str) -> u32 {
-    xxhash_rust::xxh3::xxh3_64(uid.as_bytes()) as u32
+    let hash = xxhash_rust::xxh3::xxh3_64(uid.as_bytes());
+    u32::try_from(hash >> 32).expect("32 bits are left")
 }
 
 /// It lasts for as long as this Node claims the IP.
