@@ -41,6 +41,7 @@ mod observe;
 mod outcomes;
 mod plan;
 mod pods;
+mod pool_growth;
 mod pools;
 mod ports;
 mod preview;

@@ -67,11 +67,17 @@ impl Ledger {
         self.put(put.pool.clone(), PoolUse { stamp });
     }
 
-    /// Activates the wanted ranges, or records what they wait for: R3.3.
-    fn activate_ranges_or_wait(&mut self, pool: &PoolId, ranges: Vec<Range>) {
-        match self.find_range_blocker(pool, &ranges) {
-            Some(blocker) => self.set_pool_waiting(pool, Some(blocker)),
-            None => self.activate_ranges(&[(pool.clone(), ranges)]),
+    /// Activates the wanted ranges, or those that it can and records what the rest waits for: R3.3,
+    /// R3.39.
+    pub(super) fn activate_ranges_or_wait(&mut self, pool: &PoolId, ranges: Vec<Range>) {
+        let Some(blocker) = self.find_range_blocker(pool, &ranges) else {
+            return self.activate_ranges(&[(pool.clone(), ranges)]);
+        };
+
+        self.set_pool_waiting(pool, Some(blocker));
+        if let Some(grown) = self.plan_growth(pool, &ranges) {
+            let cool_down = self.tables().pools()[pool].wanted.cool_down;
+            self.set_ranges(pool, &grown, cool_down);
         }
     }
 
@@ -142,7 +148,7 @@ impl Ledger {
     }
 
     /// The first range that overlaps with another pool: R3.4, R3.5. O(ranges x log of all ranges).
-    fn find_pool_overlap(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
+    pub(super) fn find_pool_overlap(&self, pool: &PoolId, ranges: &[Range]) -> Option<Waiting> {
         let spaces = self.spaces();
         ranges.iter().find_map(|range| {
             let (with, theirs) = if let Some(with) = spaces

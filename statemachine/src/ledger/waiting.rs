@@ -18,6 +18,10 @@ impl Ledger {
 
             let (found, kept_by) = self.evaluate_waiting_pools();
             if found.is_empty() {
+                if let Some((pool, wanted)) = self.find_growing_pool() {
+                    self.grow_pool(&pool, wanted);
+                    return true;
+                }
                 self.state.waiters_mut().watch_pools(kept_by);
             }
             together = found;
@@ -159,6 +163,7 @@ impl Ledger {
             || (!self.is_adopting()
                 && (self.waiters().all().any(waits)
                     || self.find_inheritance().is_some()
+                    || self.find_growing_pool().is_some()
                     || !self.evaluate_waiting_pools().0.is_empty()))
     }
 
@@ -187,6 +192,10 @@ impl Ledger {
         unmet.extend(
             self.find_inheritance()
                 .map(|due| format!("{} can inherit a deleted pool", due.heir)),
+        );
+        unmet.extend(
+            self.find_growing_pool()
+                .map(|(pool, _)| format!("{pool} can add a range")),
         );
         unmet
     }

@@ -49,6 +49,16 @@ pub(crate) fn remembers_all_uses(in_force: Rules) -> bool {
     in_force >= 7
 }
 
+/// From cluster version 7 on, a waiting pool has the ranges that its spec adds: R3.39.
+pub(crate) fn grows_waiting_pools(in_force: Rules) -> bool {
+    in_force >= 7
+}
+
+/// From cluster version 7 on, the history says where each floating IP was: R29.25.
+pub(crate) fn records_floating_placements(in_force: Rules) -> bool {
+    in_force >= 7
+}
+
 /// With cluster version 8, a named owner's address comes from the last of the pools that it names,
 /// instead of the first.
 #[cfg(feature = "next-rules")]

@@ -19,8 +19,9 @@ impl Derive for Clock {
     ) {
         if old.map(|clock| clock.rules) != new.map(|clock| clock.rules) {
             derived.update_all_withheld(tables);
-            derived.requeue_heirs(tables);
-            // What a reservation waits for depends on the cluster version: R29.20.
+            // What a pool or a reservation waits for depends on the cluster version: R3.40, R29.16,
+            // R29.20.
+            derived.waiters.on_pools_changed();
             derived.waiters.requeue_all();
             derived
                 .scheduler

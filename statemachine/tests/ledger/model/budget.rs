@@ -127,6 +127,11 @@ impl Model {
         if waiters.into_iter().any(inherits) {
             return true;
         }
+        let waiters = self.waiters();
+        let grows = |(_, object, _)| matches!(object, ObjectId::Pool(id) if self.grow(&id));
+        if waiters.into_iter().any(grows) {
+            return true;
+        }
         !self.adopting()
             && self
                 .waiters()

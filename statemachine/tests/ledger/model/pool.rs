@@ -157,6 +157,45 @@ impl Model {
             }
             Some(_) => {}
         }
+        if let Some(grown) = self.grown(id) {
+            self.set_ranges(id, &grown, 0);
+        }
+    }
+
+    /// The ranges of a waiting pool with those that it can add, if there are any: R3.39.
+    fn grown(&self, id: &PoolId) -> Option<Vec<Range>> {
+        let row = &self.pools[id];
+        let mut all = self.wanted_ranges(id);
+        all.retain(|range| {
+            row.ranges.iter().any(|it| it.family() == range.family())
+                && self.overlap(id, &[*range]).is_none()
+                && !without(&[*range], &row.ranges).is_empty()
+        });
+        if self.clock.rules < 7 || all.is_empty() {
+            return None;
+        }
+
+        all.extend(&row.ranges);
+        let find_pair = |all: &[Range]| {
+            let mut pairs = (0..all.len()).flat_map(|j| (0..j).map(move |i| (i, j)));
+            pairs.find(|(i, j)| all[*i].intersection(all[*j]).is_some())
+        };
+        while let Some((i, j)) = find_pair(&all) {
+            let (one, other) = (all[i], all.remove(j));
+            all[i] = Range::new(one.first().min(other.first()), one.last().max(other.last()))?;
+        }
+        Some(all)
+    }
+
+    /// Puts a waiting pool again if it can add a range, and no pool can take effect: R3.40.
+    pub(super) fn grow(&mut self, id: &PoolId) -> bool {
+        let grows =
+            !self.adopting() && self.grown(id).is_some() && self.pools_that_can_be_met().is_empty();
+        if grows {
+            self.emit(Event::Put(ObjectId::Pool(id.clone())));
+            self.try_or_wait(id, &self.wanted_ranges(id));
+        }
+        grows
     }
 
     pub(super) fn wanted_ranges(&self, id: &PoolId) -> Vec<Range> {

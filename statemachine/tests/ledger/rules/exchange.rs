@@ -1,10 +1,10 @@
 //! Pools that swap ranges, and IPs that are removed from a pool.
 
-use holdfast_statemachine::command::PutPool;
+use holdfast_statemachine::command::{PutPool, ReserveSpec};
 use holdfast_statemachine::{Action, Event, Key, PoolId, Row};
 
 use crate::fixture::{
-    Fixture, asked_of, chosen_from, external, ip_pool, on_both, pool, put_egress, spec,
+    Fixture, asked_of, chosen_from, external, ip_pool, on_both, pool, put_egress, raise_rules, spec,
 };
 use crate::machine::Machine;
 
@@ -18,6 +18,8 @@ on_both!(
     addresses_that_leave_are_given_last,
     growth_takes_none_that_leaves,
     addresses_that_leave_are_given_by_name,
+    a_reservation_moves_into_the_range_that_its_pool_adds,
+    an_added_range_waits_only_for_its_own_overlap,
 );
 
 const A: &str = "10.0.0.10-10.0.0.14";
@@ -233,4 +235,51 @@ fn addresses_that_leave_are_given_by_name<M: Machine>() {
         .attempt_grant("vm", &["p"], &["10.0.0.12"])
         .expect("in force still");
     assert!(named.changed && named.notes.is_empty());
+}
+
+/// R3.39, R3.40
+fn a_reservation_moves_into_the_range_that_its_pool_adds<M: Machine>() {
+    let mut fixture = Fixture::<M>::new();
+    fixture.act(raise_rules(6));
+    fixture.pool(of("p", &[A]));
+    fixture.reserve("s", spec(1, &["p"]));
+    fixture.bind("s", 0, "old", &["p"]);
+
+    fixture.pool(of("p", &[B]));
+    let moved = ReserveSpec {
+        fixed: vec![[10, 0, 0, 22].into()],
+        ..spec(1, &["p"])
+    };
+    assert_eq!(fixture.reserve("s", moved).waiting[0].code(), "AddressOutside");
+
+    fixture.act(raise_rules(7));
+    assert_eq!(
+        in_force(&fixture, ip_pool("p")),
+        (format!("{B} {A}"), Some("RangeStillHeld"))
+    );
+    assert!(fixture.holder("10.0.0.22").is_some());
+
+    fixture.bind("s", 0, "new", &["p"]);
+    assert_eq!(fixture.addresses("s"), ["0 10.0.0.22"]);
+    assert_eq!(in_force(&fixture, ip_pool("p")), (B.into(), None));
+}
+
+/// R3.39, R3.40
+fn an_added_range_waits_only_for_its_own_overlap<M: Machine>() {
+    let mut fixture = fixture::<M>();
+    fixture.act(raise_rules(7));
+    fixture.hold("a", &["10.0.0.10"]);
+
+    fixture.pool(of("a", &[B, "10.0.0.12-10.0.0.17"]));
+    assert_eq!(
+        in_force(&fixture, ip_pool("a")),
+        ("10.0.0.10-10.0.0.17".into(), Some("PoolOverlap"))
+    );
+
+    fixture = fixture.rebuilt();
+    fixture.delete_pool(ip_pool("b"));
+    assert_eq!(
+        in_force(&fixture, ip_pool("a")),
+        (format!("{B} 10.0.0.10-10.0.0.17"), Some("RangeStillHeld"))
+    );
 }
