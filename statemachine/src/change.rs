@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::address_user::AddressUser;
 use crate::attachment::AttachmentId;
 use crate::conflict::Conflict;
+use crate::floating::FloatingPlacement;
 use crate::holder::{Holder, PodRef};
 use crate::mode::Mode;
 use crate::object::{ObjectId, PoolId, StatefulSetId};
@@ -328,6 +329,10 @@ pub enum Event {
         /// The addresses that it names now.
         addresses: Vec<IpAddr>,
     },
+    /// A Pod on a Node got a floating IP: R29.25.
+    FloatingPlaced(FloatingPlacement),
+    /// A Pod no longer has a floating IP on that Node: R29.26.
+    FloatingUnplaced(FloatingPlacement),
 }
 
 /// Why an egress IP moved or left its Node.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Labels, PodOwner, ReserveSpec};
+use crate::holder::PodRef;
 pub use crate::object::FLOATING_LABEL as LABEL;
 use crate::set_aside::PodIdentity;
 use crate::stamp::Stamp;
@@ -82,6 +83,17 @@ pub struct FloatingRow {
     pub changed: Revision,
     /// The labels of its Namespace: R29.17. Empty until it is recorded at cluster version 6.
     pub namespace_labels: Labels,
+}
+
+/// A floating IP, its Pod and the Pod's Node, as the history records them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingPlacement {
+    /// The IP.
+    pub address: IpAddr,
+    /// The Pod, without a sandbox.
+    pub pod: PodRef,
+    /// The Node.
+    pub node: Name,
 }
 
 /// A floating IP whose Pod is scheduled.

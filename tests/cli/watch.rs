@@ -1,6 +1,9 @@
 //! `holdfast watch`, and lists with `--watch`.
 
-use holdfast_test_support::{Dev, Process, examples};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use holdfast_test_support::{Dev, Process, copied_examples, eventually, examples};
 use serde_json::Value;
 
 fn changes(dev: &Dev, after: u64, limit: u64) -> Vec<Value> {
@@ -64,4 +67,72 @@ fn a_watched_list_prints_the_rows_that_change() {
     };
     dev.holdfast(&["drain", from, "--force"]).expect(0);
     list.line(|line| line.starts_with("web ") && !line.contains(from));
+}
+
+/// The example's Pod `db-1` moves to another Node, and its Egresses go.
+fn edit_examples(directory: &Path) {
+    let file = directory.join("70-floating-ips.yaml");
+    let text = std::fs::read_to_string(&file).expect("reads");
+    let moved = text.replace("nodeName: worker-2", "nodeName: gateway-1");
+    std::fs::write(&file, moved).expect("writes");
+    std::fs::remove_file(directory.join("60-egresses.yaml")).expect("it exists");
+}
+
+#[test]
+fn a_replayed_json_watch_gives_the_list() {
+    let directory = copied_examples();
+    let dev = Dev::start(directory.path());
+    let mut watches = ["egress", "floating", "grant", "node", "pool", "reservation"].map(|noun| {
+        let mut watch = Process::start(&mut dev.client(&[noun, "list", "--watch", "-o", "json"]));
+        watch.line(|line| line.contains("present"));
+        (noun, watch)
+    });
+
+    edit_examples(directory.path());
+    watches[0].1.line(|line| line.contains("gone"));
+    watches[1].1.line(|line| line.contains("gateway-1"));
+
+    for (noun, mut watch) in watches {
+        eventually(noun, || {
+            let mut replayed = BTreeMap::new();
+            for line in watch.seen() {
+                let event: Value = serde_json::from_str(line).expect("a line of JSON");
+                let item = (event["change"] != "gone").then(|| event["item"].to_string());
+                replayed.insert(event["name"].to_string(), item);
+            }
+            let replayed: BTreeSet<_> = replayed.into_values().flatten().collect();
+
+            let list = dev.holdfast(&[noun, "list", "-o", "json"]).expect(0).json();
+            let items = list["items"].as_array().expect("a list");
+            (replayed == items.iter().map(Value::to_string).collect()).then_some(())
+        });
+    }
+}
+
+#[test]
+fn the_watch_and_the_history_name_a_floating_ip_with_its_pod_and_node() {
+    let directory = copied_examples();
+    let dev = Dev::start(directory.path());
+    let mut watch = Process::start(&mut dev.client(&["watch", "--after", "0"]));
+
+    edit_examples(directory.path());
+    for change in ["removed from Node worker-2", "assigned to Node gateway-1"] {
+        let text = format!("Pod bank/db-1: floating IP 172.18.200.11 {change}");
+        watch.line(|line| line.contains(&text));
+    }
+
+    let both = ["gateway-1 true", "worker-2 false"];
+    for (of, expected) in [
+        ("172.18.200.11", &both[..]),
+        ("--pod=bank/db-1", &both),
+        ("--node=worker-2", &both[1..]),
+    ] {
+        let history = dev.holdfast(&["history", of, "-o", "json"]).expect(0).json();
+        let items = history["items"].as_array().expect("a list").iter();
+        let found: Vec<_> = items
+            .filter(|it| it["pod"] == "bank/db-1" && it["address"] == "172.18.200.11")
+            .map(|it| format!("{} {}", it["node"].as_str().expect("text"), it["to"].is_null()))
+            .collect();
+        assert_eq!(found, expected, "{of}");
+    }
 }

@@ -141,6 +141,7 @@ impl ListView for RealisedEgress {
         "PODS",
     ];
     const VOLATILE_COLUMN: Option<&'static str> = Some("PACKETS");
+    const VOLATILE_FIELDS: &'static [&'static str] = &["packets", "bytes"];
     const REFRESH: Option<Duration> = Some(gateway::REFRESH);
 
     fn id(&self) -> String {

@@ -36,7 +36,7 @@ pub struct HistoryArgs {
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 struct Of {
-    /// An IP: its owners, its attachments and, for an egress IP, its Nodes
+    /// An IP: its owners, its Pods and its Nodes
     #[arg(value_parser = parse_address)]
     address: Option<IpAddr>,
     /// A named owner: the IPs that it held
@@ -45,7 +45,7 @@ struct Of {
     /// An Egress: its IPs and the Nodes that hosted them
     #[arg(long)]
     egress: Option<String>,
-    /// A Node: the egress IPs that it hosted, and its attachments
+    /// A Node: the egress IPs and floating IPs that it hosted, and its attachments
     #[arg(long)]
     node: Option<String>,
     /// A Pod (NAMESPACE/NAME): its IPs, ordinals and attachments

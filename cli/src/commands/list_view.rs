@@ -1,12 +1,13 @@
 //! List output, and `--watch`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use holdfast_api::client::Watch;
 use holdfast_api::{Client, ClientError, v1};
 use serde::Serialize;
+use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
 use super::arguments::{ClientArguments, ReadOptions};
@@ -28,6 +29,8 @@ pub trait ListView: ToJson {
     /// The column that changes all the time, if there is one. `--watch` prints no line for that
     /// alone.
     const VOLATILE_COLUMN: Option<&'static str> = None;
+    /// The same for the counters and timers in its JSON.
+    const VOLATILE_FIELDS: &'static [&'static str] = &[];
     /// How often `--watch` reads a list that changes without the ledger.
     const REFRESH: Option<Duration> = None;
 
@@ -53,8 +56,8 @@ pub struct ListOptions {
     pub reading: ReadOptions,
     /// Keep running and print changes, at most four times per second
     ///
-    /// With -o json, each line has a `change` (present, changed or gone) and an `item`, which for
-    /// gone is the name.
+    /// With -o json, each line has a `change` (present, changed or gone), the item's `name`, and an
+    /// `item`, which for gone is that name.
     #[arg(short, long)]
     pub watch: bool,
     /// Print the table without its header line
@@ -129,6 +132,7 @@ pub async fn print_and_watch<T: ListView>(
             items.iter().try_for_each(|item| {
                 WatchEvent {
                     change: "present",
+                    name: &item.id(),
                     item: item.to_json(),
                 }
                 .print(Format::Json)
@@ -141,7 +145,7 @@ pub async fn print_and_watch<T: ListView>(
     }
 
     output::exit_on_closed_stdout();
-    let mut previous = index_by_id(&items);
+    let mut previous = index_by_id(arguments.output, &items);
     let mut seen = header.revision;
     let mut watch = client.watch(v1::WatchRequest {
         after_revision: Some(seen),
@@ -171,8 +175,9 @@ pub async fn print_and_watch<T: ListView>(
         // The list never goes back in time.
         if !is_behind {
             seen = header.revision;
-            widths = print_changes(arguments.output, &previous, &items, &widths)?;
-            previous = index_by_id(&items);
+            let present = index_by_id(arguments.output, &items);
+            widths = print_changes(arguments.output, [&previous, &present], &items, &widths)?;
+            previous = present;
         }
     }
 }
@@ -214,45 +219,68 @@ fn stable_cells<T: ListView>(item: &T) -> Vec<Vec<String>> {
     item.rows().into_iter().map(without_meter).collect()
 }
 
-fn index_by_id<T: ListView>(items: &[T]) -> BTreeMap<String, Vec<Vec<String>>> {
-    items
-        .iter()
-        .map(|item| (item.id(), stable_cells(item)))
-        .collect()
+/// An item's JSON without the volatile fields, for detecting changes.
+fn stable_json<T: ListView>(item: &T) -> Value {
+    let mut whole = json!(item.to_json());
+    let mut pending = vec![&mut whole];
+    while let Some(value) = pending.pop() {
+        match value {
+            Value::Array(items) => pending.extend(items),
+            Value::Object(fields) => {
+                // A label may have the name of such a field, but is a text.
+                fields.retain(|name, it| !(it.is_number() && T::VOLATILE_FIELDS.contains(&&**name)));
+                pending.extend(fields.values_mut());
+            }
+            _ => {}
+        }
+    }
+    whole
+}
+
+/// What a format shows of each item.
+fn index_by_id<T: ListView>(format: Format, items: &[T]) -> BTreeMap<String, Value> {
+    let show = |item: &T| match format {
+        Format::Table => json!(stable_cells(item)),
+        Format::Json | Format::Yaml => stable_json(item),
+    };
+    items.iter().map(|item| (item.id(), show(item))).collect()
 }
 
 /// Prints the items that differ from the previous list. Returns the new column widths.
 fn print_changes<T: ListView>(
     format: Format,
-    previous: &BTreeMap<String, Vec<Vec<String>>>,
+    [previous, present]: [&BTreeMap<String, Value>; 2],
     items: &[T],
     widths: &[usize],
 ) -> Result<Vec<usize>, Failure> {
     let mut table = Table::new(T::HEADERS);
-    for item in items
-        .iter()
-        .filter(|item| previous.get(&item.id()) != Some(&stable_cells(*item)))
-    {
+    for item in items {
+        let id = item.id();
+        if previous.get(&id) == present.get(&id) {
+            continue;
+        }
         if format != Format::Table {
             WatchEvent {
                 change: "changed",
+                name: &id,
                 item: item.to_json(),
             }
             .print(format)?;
         }
         item.rows().into_iter().for_each(|line| table.push(line));
     }
-    let ids: BTreeSet<String> = items.iter().map(ListView::id).collect();
+
     let widths = table.column_widths(widths);
     let text = table.render(&widths, false);
     if format == Format::Table && !text.is_empty() {
         output::print_lines(text)?;
     }
-    for id in previous.keys().filter(|id| !ids.contains(*id)) {
+    for id in previous.keys().filter(|id| !present.contains_key(*id)) {
         match format {
             Format::Table => output::print_line(format_args!("{id}   gone"))?,
             format => WatchEvent {
                 change: "gone",
+                name: id,
                 item: id,
             }
             .print(format)?,
@@ -263,12 +291,13 @@ fn print_changes<T: ListView>(
 
 /// One `--watch` event in JSON or YAML.
 #[derive(Serialize)]
-struct WatchEvent<T> {
+struct WatchEvent<'a, T> {
     change: &'static str,
+    name: &'a str,
     item: T,
 }
 
-impl<T: Serialize> WatchEvent<T> {
+impl<T: Serialize> WatchEvent<'_, T> {
     fn print(&self, format: Format) -> Result<(), Failure> {
         output::print_stream_value(format, self)
     }

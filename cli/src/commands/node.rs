@@ -240,6 +240,7 @@ impl ListView for NodeWithSession {
         "PROBLEMS",
     ];
     const VOLATILE_COLUMN: Option<&'static str> = Some("LEASE");
+    const VOLATILE_FIELDS: &'static [&'static str] = &["leaseLeftMs", "silentMs"];
     const REFRESH: Option<Duration> = Some(gateway::REFRESH);
 
     fn id(&self) -> String {

@@ -310,6 +310,8 @@ impl Affected {
             | Event::Conflict(_)
             | Event::AdoptionEnded { .. }
             | Event::Witnesses { .. }
+            | Event::FloatingPlaced(_)
+            | Event::FloatingUnplaced(_)
             | Event::Withheld { .. }
             | Event::Rules { .. } => {}
         }

@@ -66,6 +66,7 @@ fn address_of(event: &Event) -> Option<IpAddr> {
             ..
         }
         | Event::Conflict(Conflict { address, .. }) => Some(*address),
+        Event::FloatingPlaced(it) | Event::FloatingUnplaced(it) => Some(it.address),
         _ => None,
     }
 }
@@ -116,6 +117,7 @@ fn pod_of(event: &Event) -> Option<&PodRef> {
             had: Some((_, pod)),
             ..
         } => Some(pod),
+        Event::FloatingPlaced(it) | Event::FloatingUnplaced(it) => Some(&it.pod),
         _ => None,
     }
 }
@@ -142,6 +144,7 @@ fn nodes_of(event: &Event) -> [Option<&Name>; 2] {
         | Event::AgentAccepted { node, .. }
         | Event::AgentRemoved { node } => [Some(node), None],
         Event::Attached { id, .. } | Event::Detached { id, .. } => [Some(&id.node), None],
+        Event::FloatingPlaced(it) | Event::FloatingUnplaced(it) => [Some(&it.node), None],
         Event::PodLost { node, .. } => [node.as_ref(), None],
         _ => [None, None],
     }

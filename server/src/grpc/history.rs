@@ -212,6 +212,15 @@ fn encode_interval_subject(subject: &store::Subject) -> v1::Interval {
             interface: Some(id.interface.to_string()),
             ..v1::Interval::default()
         },
+        store::Subject::Floating(it) => v1::Interval {
+            what: "Floating".to_owned(),
+            text: format!("Pod {} on Node {}", pod_name(&it.pod), it.node),
+            address: Some(it.address.to_string()),
+            node: Some(it.node.to_string()),
+            pod: Some(pod_name(&it.pod)),
+            pod_uid: Some(it.pod.uid.to_string()),
+            ..v1::Interval::default()
+        },
         store::Subject::Bound { id, ordinal, pod } => {
             let holder = Holder::Ordinal {
                 id: id.clone(),

@@ -9,6 +9,7 @@ use holdfast_statemachine::adopt::Conflict;
 use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::{ObjectId, StatefulSetId};
+use holdfast_statemachine::floating::FloatingPlacement;
 use holdfast_statemachine::row::{Holder, PodRef};
 use holdfast_statemachine::session::{Liveness, Session};
 use holdfast_statemachine::{Cause, Change, Event, Millis, Name, PoolId, Waiting};
@@ -108,6 +109,14 @@ fn fill_detached_event(
     set_attachment(it, id, had.map(|(address, pod)| (*address, pod)));
     it.from = Some(id.node.to_string());
     "Detached"
+}
+
+/// Sets the Pod and the IP of a change, and returns the Node.
+fn set_floating_ip(it: &mut v1::Change, placement: &FloatingPlacement) -> String {
+    let FloatingPlacement { address, pod, node } = placement;
+    set_object(it, ("Pod", format!("{}/{}", pod.namespace, pod.name)));
+    set_address(it, *address, None, None);
+    node.to_string()
 }
 
 fn fill_ordinal_event(
@@ -251,6 +260,14 @@ fn fill_event(it: &mut v1::Change, event: &Event) -> &'static str {
         Event::SessionChanged { node, .. } => fill_node_event(it, node, "SessionChanged"),
         Event::SessionEnded { node } => fill_node_event(it, node, "SessionEnded"),
         Event::Excluded { node, .. } => fill_node_event(it, node, "Excluded"),
+        Event::FloatingPlaced(placement) => {
+            it.to = Some(set_floating_ip(it, placement));
+            "FloatingPlaced"
+        }
+        Event::FloatingUnplaced(placement) => {
+            it.from = Some(set_floating_ip(it, placement));
+            "FloatingUnplaced"
+        }
         Event::Attached { address, id, pod } => fill_attached_event(it, id, *address, pod),
         Event::Detached { id, had } => fill_detached_event(it, id, had.as_ref()),
         Event::Retired { pool, .. } => {
@@ -560,6 +577,14 @@ fn describe_event(event: &Event) -> String {
                 time(*until)
             )
         }
+        Event::FloatingPlaced(FloatingPlacement { address, pod, node }) => format!(
+            "Pod {}/{}: floating IP {address} assigned to Node {node}",
+            pod.namespace, pod.name
+        ),
+        Event::FloatingUnplaced(FloatingPlacement { address, pod, node }) => format!(
+            "Pod {}/{}: floating IP {address} removed from Node {node}",
+            pod.namespace, pod.name
+        ),
         Event::Withheld { user, addresses } => describe_named_addresses(user, addresses),
         Event::Settings => "settings changed".to_owned(),
         Event::AdoptionBegun { mode } => {

@@ -107,6 +107,8 @@ impl Ledger {
             None if self.pins_floating_ips() => {}
             None => self.allocate_floating_ips(source, float, &float.pools, &float.addresses)?,
         }
+
+        let before = self.list_floating_placements(&pod.uid);
         if self.pins_floating_ips() {
             self.complete_floating_ips(source, float)?;
         }
@@ -116,6 +118,7 @@ impl Ledger {
         {
             self.record_floating_pod(float, node);
         }
+        self.emit_floating_changes(&pod.uid, &before);
         Ok(Outcome::default())
     }
 

@@ -117,6 +117,10 @@ impl Ledger {
         let Some(GrantRow { pool, holder, .. }) = self.tables().grants().get(&address) else {
             return;
         };
+        if holder.is_floating() {
+            self.emit_floating_ends(&[address]);
+        }
+
         let is_usable = self.is_in_effective_ranges(&pool, address);
         let retired = self
             .tables()

@@ -28,6 +28,7 @@ mod egresses;
 mod exclusions;
 mod floating;
 mod floating_allocation;
+mod floating_history;
 mod floating_plan;
 mod grants;
 mod holding;

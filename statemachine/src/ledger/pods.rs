@@ -123,6 +123,9 @@ impl Ledger {
         let Some(BoundPod { pod, .. }) = row.pod.take() else {
             return;
         };
+        if id.is_floating() {
+            self.emit_floating_ends(&self.addresses_of_ordinal(id, ordinal));
+        }
         if !self.reported_addresses(&key, &pod.uid).is_empty() {
             self.remove::<RunningRow>(&key);
         }

@@ -235,6 +235,7 @@ impl Store {
         }
         drop(disk);
         self.add_open_intervals_from_rows(search_key, &mut pairing);
+        self.add_open_floating_intervals(search_key, &mut pairing);
         Ok(pairing.finish())
     }
 
@@ -362,6 +363,40 @@ impl Store {
                 );
             }
         });
+    }
+
+    /// Adds the floating IPs whose beginning was trimmed, or precedes cluster version 7.
+    fn add_open_floating_intervals(&self, key: SearchKey<'_>, pairing: &mut IntervalBuilder) {
+        let mut uids = Vec::new();
+        if let SearchKey::Address(address) = key {
+            uids.extend(self.read(|ledger| ledger.find_floating_user(address)));
+        } else {
+            self.scan_table(Tables::floating, |uid, row| {
+                if key.names_pod_or_node(&row.namespace, &row.name, &row.node) {
+                    uids.push(uid.clone());
+                }
+            });
+        }
+
+        for uid in uids {
+            let (placements, placed) = self.read(|ledger| {
+                let placed = ledger.tables().floating().get(&uid).map(|row| row.placed);
+                (ledger.list_floating_placements(&uid), placed)
+            });
+            let from = Edge::from_stamp(placed.unwrap_or_default());
+            for subject in placements.into_iter().map(Subject::Floating) {
+                if key.matches_subject(&subject)
+                    && pairing.search.matches_interval(&from, None)
+                    && !pairing.unended.contains(&subject.slot())
+                {
+                    pairing.found.push(Interval {
+                        subject,
+                        from: Some(from.clone()),
+                        to: None,
+                    });
+                }
+            }
+        }
     }
 
     /// Reads all rows of a table, some at a time, so that entries need not wait until all are read.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::search_keys::{address_hash, owner_hash, owner_text};
 use crate::attachment::AttachmentId;
 use crate::change::{Cause, Change, Event};
+use crate::floating::FloatingPlacement;
 use crate::holder::{Holder, PodRef};
 use crate::object::{PoolId, StatefulSetId};
 use crate::stamp::Stamp;
@@ -64,6 +65,8 @@ pub enum Subject {
         /// The Pod.
         pod: PodRef,
     },
+    /// A Pod on a Node had a floating IP.
+    Floating(FloatingPlacement),
 }
 
 /// The change that began or ended an [`Interval`].
@@ -107,6 +110,7 @@ pub(super) enum Slot {
     Carried(IpAddr),
     Bound(StatefulSetId, u32),
     Attached(IpAddr, AttachmentId),
+    Floating(IpAddr),
 }
 
 impl Subject {
@@ -116,6 +120,7 @@ impl Subject {
             Subject::Held { address, .. }
             | Subject::Carried { address, .. }
             | Subject::Attached { address, .. } => Some(*address),
+            Subject::Floating(it) => Some(it.address),
             Subject::Bound { .. } => None,
         }
     }
@@ -126,6 +131,7 @@ impl Subject {
             Subject::Carried { address, .. } => Slot::Carried(*address),
             Subject::Bound { id, ordinal, .. } => Slot::Bound(id.clone(), *ordinal),
             Subject::Attached { address, id, .. } => Slot::Attached(*address, id.clone()),
+            Subject::Floating(it) => Slot::Floating(it.address),
         }
     }
 }
@@ -164,12 +170,21 @@ impl SearchKey<'_> {
                     former,
                 }) || *of == pod_text(pod)
             }
-            (SearchKey::Owner(of), Subject::Attached { id, pod, .. }) => {
-                of.strip_prefix("node/")
-                    .is_some_and(|name| name == &*id.node)
-                    || *of == pod_text(pod)
+            (_, Subject::Attached { id, pod, .. }) => {
+                self.names_pod_or_node(&pod.namespace, &pod.name, &id.node)
+            }
+            (_, Subject::Floating(FloatingPlacement { pod, node, .. })) => {
+                self.names_pod_or_node(&pod.namespace, &pod.name, node)
             }
         }
+    }
+
+    pub(super) fn names_pod_or_node(&self, namespace: &str, pod: &str, node: &str) -> bool {
+        let SearchKey::Owner(of) = self else {
+            return false;
+        };
+        let of_pod = of.strip_prefix("pod/").and_then(|it| it.split_once('/'));
+        of.strip_prefix("node/") == Some(node) || of_pod == Some((namespace, pod))
     }
 }
 
@@ -262,6 +277,8 @@ pub(super) fn ended_and_begun_subjects(event: Event) -> (Option<Subject>, Option
             id,
             had: Some((address, pod)),
         } => (Some(Subject::Attached { address, id, pod }), None),
+        Event::FloatingPlaced(it) => (None, Some(Subject::Floating(it))),
+        Event::FloatingUnplaced(it) => (Some(Subject::Floating(it)), None),
         _ => (None, None),
     }
 }

@@ -135,6 +135,10 @@ fn for_each_owner(event: &Event, text: &mut String, mut each: impl FnMut(&str)) 
             one(&|text| push_pod(pod, text));
             one(&|text| push_strs(text, &["node/", &id.node]));
         }
+        Event::FloatingPlaced(it) | Event::FloatingUnplaced(it) => {
+            one(&|text| push_pod(&it.pod, text));
+            one(&|text| push_strs(text, &["node/", &it.node]));
+        }
         _ => {}
     }
 }
@@ -153,6 +157,7 @@ fn address_of(event: &Event) -> Option<IpAddr> {
             ..
         }
         | Event::Conflict(Conflict { address, .. }) => Some(*address),
+        Event::FloatingPlaced(it) | Event::FloatingUnplaced(it) => Some(it.address),
         _ => None,
     }
 }

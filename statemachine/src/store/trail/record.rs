@@ -204,6 +204,7 @@ impl Record {
                 Tenant::Namespace(pod.namespace.clone()),
                 Some(id.node.clone()),
             ),
+            Subject::Floating(it) => (Tenant::Namespace(it.pod.namespace.clone()), None),
         };
         Group {
             tenant,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, StatefulSetId};
-use holdfast_statemachine::floating::Float;
-use holdfast_statemachine::row::{Holder, RunningRow};
+use holdfast_statemachine::floating::{Float, FloatingPlacement};
+use holdfast_statemachine::row::{Holder, PodRef, RunningRow};
 use holdfast_statemachine::{
     Barred, Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source, Waiting,
 };
@@ -71,6 +71,7 @@ impl Model {
                 return Err(malformed("ordinal"));
             }
         }
+        let before = self.placements_of(&pod.uid);
         if self.clock.rules >= 6 {
             self.float_for_life(source, float)?;
         } else if !self.floats(&pod.uid) {
@@ -80,7 +81,43 @@ impl Model {
         if let Some(node) = float.node.as_ref().filter(|_| self.floats(&pod.uid)) {
             self.locate(float, node);
         }
+
+        // R29.25.
+        let after = self.placements_of(&pod.uid);
+        for ended in before.iter().filter(|it| !after.contains(it)) {
+            self.emit(Event::FloatingUnplaced(ended.clone()));
+        }
+        for begun in after.iter().filter(|it| !before.contains(it)) {
+            self.emit(Event::FloatingPlaced(begun.clone()));
+        }
         Ok(Outcome::default())
+    }
+
+    fn placements_of(&self, uid: &Name) -> Vec<FloatingPlacement> {
+        let place = |family| {
+            let row = self.floating.get(uid).filter(|_| self.clock.rules >= 7)?;
+            Some(FloatingPlacement {
+                address: self.floating_ip(uid, family)?,
+                pod: PodRef {
+                    namespace: row.namespace.clone(),
+                    name: row.name.clone(),
+                    uid: uid.clone(),
+                    container_id: None,
+                    interface: None,
+                },
+                node: row.node.clone(),
+            })
+        };
+        Family::ALL.into_iter().filter_map(place).collect()
+    }
+
+    /// Announces that the Pods of these addresses lose them: R29.26.
+    pub(super) fn unplace_floating(&mut self, addresses: &[IpAddr]) {
+        let all = self.floating.keys().flat_map(|uid| self.placements_of(uid));
+        let ended: Vec<_> = all.filter(|it| addresses.contains(&it.address)).collect();
+        for placement in ended {
+            self.emit(Event::FloatingUnplaced(placement));
+        }
     }
 
     /// Records a Pod's Node, sandbox and Pod IPs, and emits `Put` for a change: R29.6.

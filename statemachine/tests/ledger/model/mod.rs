@@ -722,6 +722,8 @@ impl Model {
             | Event::Excluded { .. }
             | Event::Running { .. }
             | Event::Withheld { .. }
+            | Event::FloatingPlaced(_)
+            | Event::FloatingUnplaced(_)
             | Event::Declined { .. }
             | Event::Detached { .. } => {}
         }

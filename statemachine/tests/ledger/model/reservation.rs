@@ -418,6 +418,7 @@ impl Model {
 
     /// Unbinds an ordinal's Pod: R7.9.
     pub(super) fn unbind(&mut self, id: &StatefulSetId, ordinal: u32) {
+        self.unplace_floating(&Vec::from_iter(self.addresses_of(id, ordinal)));
         let row = self
             .ordinals
             .get_mut(&(id.clone(), ordinal))

@@ -119,6 +119,7 @@ impl Model {
 
     /// The same without the retention of an identity.
     pub(super) fn free_at_once(&mut self, address: IpAddr) {
+        self.unplace_floating(&[address]);
         let was_confirmed = self.confirmed.remove(&address);
         if let Some(owner) = self.static_owner(address) {
             self.remember(address, owner, was_confirmed);

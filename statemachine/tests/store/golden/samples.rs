@@ -19,7 +19,7 @@ use holdfast_statemachine::command::{
     ReleaseGrant, ReleaseReservation, ReleaseRetained, Requirement, Reserve, ReserveSpec,
     Retention, Selector, Source, StatefulSetId, Subnet, Sweep, Tenants, Undrain, Unpin,
 };
-use holdfast_statemachine::floating::{Float, FloatingRow};
+use holdfast_statemachine::floating::{Float, FloatingPlacement, FloatingRow};
 use holdfast_statemachine::outcome::{
     Granted, Ineligible, Move, Need, Note, Outcome, PoolRoom, Rejection, Waiting,
 };
@@ -90,7 +90,7 @@ variants!(EVENTS, Event: Event::Put(..), Event::Deleted(..), Event::Waits { .. }
     Event::AgentRemoved { .. }, Event::Attached { .. }, Event::Detached { .. }, Event::Liveness(..),
     Event::SessionBegun { .. }, Event::SessionChanged { .. }, Event::SessionEnded { .. }, Event::Witnesses { .. },
     Event::Excluded { .. }, Event::Running { .. }, Event::Declined { .. }, Event::SetAside { .. },
-    Event::Withheld { .. });
+    Event::Withheld { .. }, Event::FloatingPlaced(..), Event::FloatingUnplaced(..));
 variants!(REASONS, MoveReason: MoveReason::Homeless, MoveReason::NodeNotReady, MoveReason::NodeGone,
     MoveReason::NodeMismatch, MoveReason::OverCapacity, MoveReason::NodeDrained, MoveReason::Pin,
     MoveReason::Rebalance, MoveReason::Recomputed, MoveReason::AddressGone, MoveReason::NoAgent,
@@ -1166,8 +1166,18 @@ pub fn events() -> Vec<Event> {
             user: service(),
             addresses: vec![set_aside().address],
         },
+        Event::FloatingPlaced(floating_placement()),
+        Event::FloatingUnplaced(floating_placement()),
     ]);
     events
+}
+
+fn floating_placement() -> FloatingPlacement {
+    FloatingPlacement {
+        address: v4(),
+        pod: pod(),
+        node: n("node-1"),
+    }
 }
 
 pub fn reasons() -> Vec<MoveReason> {
