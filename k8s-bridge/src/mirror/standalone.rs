@@ -7,7 +7,7 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
-    Awaited, SpecDiff, addresses_were_chosen, awaited, chosen_address_was_removed, compare,
+    Awaited, SpecDiff, awaited, chosen_address_was_removed, compare,
     complete, differs_only_in_pruned_count, is_newer, is_newer_in, is_up_to_date, json_bytes,
     pruned_count, put_egress_ready, put_selected_pods, spec_is_not_written, time_of,
 };
@@ -66,8 +66,7 @@ impl Standalone {
                 .filter(|row| row.uid == live.uid)
                 .cloned()
         })?;
-        let chosen = addresses_were_chosen(&egress.spec, &live.managers);
-        let SpecDiff::Patch(fields) = compare(&egress.spec, chosen, &row) else {
+        let SpecDiff::Patch(fields) = compare(egress, &row) else {
             return None;
         };
         let was_removed =

@@ -7,7 +7,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
     IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff,
-    addresses_were_chosen, compare, cut_to_size, egress_status, external_ip_pool_status,
+    compare, cut_to_size, egress_status, external_ip_pool_status,
     ip_pool_status, loses_pods, pool_changed, pool_entries, put_duplicate, realised_status, refuse,
     steered, warn_of_floating_pods, warn_of_pod_range,
 };
@@ -266,8 +266,7 @@ fn wanted_egress_status(
         .extend(steered(&rest, realised.is_some(), row.stamp.at));
     let is_known = match (&live.object, live.desired_action()) {
         (Ok(Object::Egress(egress)), Some(Action::PutEgress(put))) => {
-            let chosen = addresses_were_chosen(&egress.spec, &live.managers);
-            put.rest == rest && compare(&egress.spec, chosen, &row) == SpecDiff::UpToDate
+            put.rest == rest && compare(egress, &row) == SpecDiff::UpToDate
         }
         _ => false,
     };

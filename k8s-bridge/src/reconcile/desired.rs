@@ -8,7 +8,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Node, Object};
-use holdfast_k8s_status::{addresses_were_chosen, drop_replaced_choices};
+use holdfast_k8s_status::keep_requested_ips;
 use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::command::{Grant, LosePod, ObjectId, Owner, StatefulSetId};
 use holdfast_statemachine::floating::Float;
@@ -402,17 +402,15 @@ impl Reconciler {
                 Some(Action::PutNode(put))
             }
             (Some(Action::PutEgress(mut put)), Object::Egress(egress)) => {
-                let chosen = addresses_were_chosen(&egress.spec, &live.managers);
-                self.ledger.read(|ledger| {
-                    if let Some(row) = ledger.tables().egresses().get(&put.name) {
-                        drop_replaced_choices(&mut put, chosen, row);
-                    }
-                });
                 for warning in self
                     .ledger
                     .read(|ledger| translate::shared_with(ledger.tables(), &put))
                 {
                     self.emit_warning(key, live, warning.reason, warning.text);
+                }
+                if let Some(written) = egress.list_controller_ips() {
+                    self.ledger
+                        .read(|ledger| keep_requested_ips(&mut put, &written, ledger.tables()));
                 }
                 Some(Action::PutEgress(put))
             }

@@ -12,7 +12,7 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
-    ListedAddress, ListedPod, addresses_were_chosen, left_out, listed_items,
+    ListedAddress, ListedPod, left_out, listed_items,
 };
 use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy, Mode};
@@ -466,7 +466,7 @@ fn build_egress_claim(key: Key, live: &Live) -> Option<(impl Ord + use<>, AdoptI
     // An address counts as the user's unless a controller wrote it, because a user's address is
     // never taken away. A controller that completes a user's list writes all of it, and is then its
     // only writer.
-    let is_chosen = put.items.len() == 1 && addresses_were_chosen(&egress.spec, &live.managers);
+    let is_chosen = put.items.len() == 1 && egress.list_controller_ips().is_some();
     let chosen = if is_chosen {
         named.into_iter().collect()
     } else {

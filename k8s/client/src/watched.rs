@@ -336,7 +336,13 @@ fn reduce_custom(
         .pointer_mut("/metadata/managedFields")
         .map(Value::take)
         .unwrap_or_default();
-    let object = Object::from_value(kind, &wire);
+    let managers: Vec<_> = serde_json::from_value(managers).unwrap_or_default();
+
+    let mut object = Object::from_value(kind, &wire);
+    if let Ok(Object::Egress(egress)) = &mut object {
+        egress.record_managers(&managers);
+    }
+
     let status = wire.get_mut("status").map(Value::take).unwrap_or_default();
     let live = Live {
         object,
@@ -344,7 +350,7 @@ fn reduce_custom(
         resource_version: metadata.resource_version.clone().unwrap_or_default(),
         generation: metadata.generation,
         status,
-        managers: serde_json::from_value(managers).unwrap_or_default(),
+        managers,
     };
     Ok((metadata, live))
 }

@@ -7,15 +7,11 @@
 use std::net::IpAddr;
 
 use holdfast_k8s_objects::reasons::ConditionType;
-use holdfast_k8s_objects::{EgressSpec, Manager};
+use holdfast_k8s_objects::{Egress, EgressSpec};
 use holdfast_statemachine::command::PutEgress;
 use holdfast_statemachine::row::{EgressItemRow, EgressRow};
-use holdfast_statemachine::{Name, address};
+use holdfast_statemachine::{Name, PoolId, PoolKind, Tables, address, pool_spec};
 use serde_json::{Value, json};
-
-/// The field manager of antrea-controller. The IPs that it wrote were allocated, not
-/// user-specified.
-const ANTREA_FIELD_MANAGER: &str = "antrea-controller";
 
 /// How the addresses in a spec compare with those in the ledger.
 #[derive(Clone, Debug, PartialEq)]
@@ -28,60 +24,78 @@ pub enum SpecDiff {
     Patch(Value),
 }
 
-/// Whether a spec's IPs were allocated, not user-specified: only Holdfast or antrea-controller
-/// wrote them.
-pub fn addresses_were_chosen(spec: &EgressSpec, managers: &[Manager]) -> bool {
-    let field = if is_plural(spec) {
-        "egressIPs"
-    } else {
-        "egressIP"
-    };
-    let mut owners = managers
-        .iter()
-        .filter(|manager| manager.owns(&["spec", field]))
-        .peekable();
-    owners.peek().is_some()
-        && owners.all(|owner| owner.is_holdfast() || &*owner.manager == ANTREA_FIELD_MANAGER)
-}
-
-fn is_plural(spec: &EgressSpec) -> bool {
-    !spec.egress_ips.is_empty() || !spec.external_ip_pools.is_empty()
-}
-
-/// Compares a spec with the Egress's row. `chosen` is what [`addresses_were_chosen`] says of the
-/// spec.
-pub fn compare(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
-    if is_plural(spec) != row.plural {
+/// Compares an Egress with its row.
+pub fn compare(egress: &Egress, row: &EgressRow) -> SpecDiff {
+    let spec = egress.declared_spec();
+    if spec.is_plural() != row.plural {
         return SpecDiff::Ahead;
     }
-    if row.plural {
-        compare_plural(spec, chosen, row)
+
+    let written = egress.list_controller_ips();
+    let diff = if row.plural {
+        compare_plural(&spec, written.as_deref(), row)
     } else {
-        compare_singular(spec, chosen, row)
+        compare_singular(&spec, written.as_deref(), row)
+    };
+    let mut fields = match diff {
+        SpecDiff::Ahead => return diff,
+        SpecDiff::UpToDate if spec == egress.spec => return diff,
+        SpecDiff::UpToDate => json!({}),
+        SpecDiff::Patch(fields) => fields,
+    };
+
+    // What was written for an earlier spec goes with the same patch.
+    if spec.egress_ip != egress.spec.egress_ip {
+        fields["egressIP"] = Value::Null;
+    }
+    if spec.egress_ips != egress.spec.egress_ips && fields.get("egressIPs").is_none() {
+        fields["egressIPs"] = json!(Some(spec.egress_ips).filter(|it| !it.is_empty()));
+    }
+    SpecDiff::Patch(fields)
+}
+
+/// Leaves only the IPs that a user has requested in an Egress's command. `written` is what
+/// [`Egress::list_controller_ips`] returns.
+pub fn keep_requested_ips(put: &mut PutEgress, written: &[IpAddr], tables: &Tables) {
+    let has_address = |name: &Name, address| {
+        let pool = PoolId {
+            kind: PoolKind::ExternalIpPool,
+            name: name.clone(),
+        };
+        let row = tables.pools().get(&pool);
+        let ranges = row.and_then(|row| pool_spec::usable(&row.wanted).ok());
+        ranges.iter().flatten().any(|it| it.contains(address))
+    };
+
+    if let Some(row) = tables.egresses().get(&put.name) {
+        match_requests(put, written, row, has_address);
     }
 }
 
-/// Removes IPs from an Egress's request that the ledger once allocated and has since replaced.
-///
-/// They stay in the spec until it is rewritten, but no user requested them.
-pub fn drop_replaced_choices(put: &mut PutEgress, chosen: bool, row: &EgressRow) {
-    if !chosen || put.uid != row.uid {
+/// A controller that completes a user's list becomes its only writer, so the row must tell the
+/// user's IPs from its own. Their places say nothing, because the pools may have changed since.
+fn match_requests(
+    put: &mut PutEgress,
+    written: &[IpAddr],
+    row: &EgressRow,
+    has_address: impl Fn(&Name, IpAddr) -> bool,
+) {
+    if put.uid != row.uid {
         return;
     }
+
+    let find_request = |item: &EgressItemRow| item.asked.filter(|it| written.contains(it));
     for item in &mut put.items {
         // An address without a pool cannot have been chosen.
         let Some(pool) = &item.pool else { continue };
-        match row.items.iter().find(|row| row.pool.as_ref() == Some(pool)) {
-            Some(known) if known.asked != item.address && known.chosen != item.address => {
-                item.address = known.asked;
-            }
-            // The spec names another pool now. In the plural form a user may have written one of
-            // several addresses, so only an address that the row records as chosen is dropped.
-            None if !put.plural || row.items.iter().any(|row| row.chosen == item.address) => {
-                item.address = None;
-            }
-            _ => {}
-        }
+        item.address = match row.items.iter().find(|it| it.pool.as_ref() == Some(pool)) {
+            Some(known) => find_request(known),
+            None => row
+                .items
+                .iter()
+                .filter_map(find_request)
+                .find(|address| has_address(pool, *address)),
+        };
     }
 }
 
@@ -127,7 +141,7 @@ pub fn chosen_address_was_removed(
         .any(|address| shown.contains(&address) && !in_spec(address))
 }
 
-fn compare_singular(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
+fn compare_singular(spec: &EgressSpec, written: Option<&[IpAddr]>, row: &EgressRow) -> SpecDiff {
     let [item] = row.items.as_slice() else {
         return SpecDiff::Ahead;
     };
@@ -139,14 +153,14 @@ fn compare_singular(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDif
     if named(&spec.external_ip_pool) != item.pool {
         return SpecDiff::Ahead;
     }
-    match address(spec.egress_ip.as_deref(), chosen, item) {
+    match address(spec.egress_ip.as_deref(), written, item) {
         Err(SpecIsAhead) => SpecDiff::Ahead,
         Ok(wanted) if wanted == spec.egress_ip => SpecDiff::UpToDate,
         Ok(wanted) => SpecDiff::Patch(json!({"egressIP": wanted})),
     }
 }
 
-fn compare_plural(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff {
+fn compare_plural(spec: &EgressSpec, written: Option<&[IpAddr]>, row: &EgressRow) -> SpecDiff {
     if spec.external_ip_pools.is_empty() {
         // Without pools nothing is chosen.
         let is_known = row.items.iter().all(|item| item.pool.is_none());
@@ -170,7 +184,7 @@ fn compare_plural(spec: &EgressSpec, chosen: bool, row: &EgressRow) -> SpecDiff 
         .items
         .iter()
         .enumerate()
-        .map(|(i, item)| address(there(i), chosen, item));
+        .map(|(i, item)| address(there(i), written, item));
     let Ok(wanted) = wanted.collect::<Result<Vec<Option<Name>>, SpecIsAhead>>() else {
         return SpecDiff::Ahead;
     };
@@ -195,32 +209,28 @@ struct SpecIsAhead;
 /// The IP that an item of the spec should have, given its current value.
 fn address(
     there: Option<&str>,
-    chosen: bool,
+    written: Option<&[IpAddr]>,
     item: &EgressItemRow,
 ) -> Result<Option<Name>, SpecIsAhead> {
     let text = |address: IpAddr| Name::from(address.to_string());
-    let Some(there) = there else {
-        return if item.asked.is_some() {
-            Err(SpecIsAhead)
-        } else {
-            Ok(item.chosen.map(text))
-        };
-    };
-    let shown = address::parse(there).map_err(|_| SpecIsAhead)?;
-    if item.asked == Some(shown) || item.chosen == Some(shown) {
+    let shown = there.map(address::parse).transpose();
+    let shown = shown.map_err(|_| SpecIsAhead)?;
+    let wanted = item.asked.or(item.chosen);
+    if shown == wanted {
         // A user's text of the address stays as it is written.
-        return Ok(Some(there.into()));
+        return Ok(there.map(Name::from));
     }
-    // The ledger chose this address once and has replaced it since.
-    if chosen && item.asked.is_none() {
-        Ok(item.chosen.map(text))
-    } else {
-        Err(SpecIsAhead)
-    }
+
+    let is_known = match written {
+        Some(written) => item.asked.is_none_or(|it| written.contains(&it)),
+        None => shown.is_none() && item.asked.is_none(),
+    };
+    is_known.then(|| wanted.map(text)).ok_or(SpecIsAhead)
 }
 
 #[cfg(test)]
 mod tests {
+    use holdfast_k8s_objects::Manager;
     use holdfast_statemachine::Source;
     use holdfast_statemachine::command::EgressItem;
     use holdfast_statemachine::row::{CreationKey, Stamp};
@@ -260,6 +270,23 @@ mod tests {
             .expect("is one")
             .extend(value.as_object().expect("is one").clone());
         serde_json::from_value(whole).expect("is a spec")
+    }
+
+    /// `owners` are pairs of a field manager and a field.
+    fn egress(fields: &Value, owners: &[(&str, &str)]) -> Egress {
+        let whole = json!({"metadata": {"name": "e"}, "spec": spec(fields)});
+        let mut egress: Egress = serde_json::from_value(whole).expect("is one");
+        let managers = owners.iter().map(|(name, field)| {
+            json!({"manager": name, "fieldsV1": {"f:spec": {format!("f:{field}"): {}}}})
+        });
+        let managers: Vec<Manager> = serde_json::from_value(managers.collect()).expect("valid");
+        egress.record_managers(&managers);
+        egress
+    }
+
+    fn written_by(fields: &Value, is_holdfast: bool) -> Egress {
+        let name = if is_holdfast { "holdfast" } else { "kubectl" };
+        egress(fields, &[(name, "egressIP"), (name, "egressIPs")])
     }
 
     fn patch(value: Value) -> SpecDiff {
@@ -357,7 +384,7 @@ mod tests {
         ] {
             let shown = there.to_string();
             assert_eq!(
-                compare(&spec(&there), chosen, &row(false, vec![item.clone()])),
+                compare(&written_by(&there, chosen), &row(false, vec![item.clone()])),
                 expected,
                 "{shown} {item:?}"
             );
@@ -417,7 +444,7 @@ mod tests {
         ] {
             let shown = addresses.to_string();
             assert_eq!(
-                compare(&spec(&there(addresses)), chosen, &row(true, items)),
+                compare(&written_by(&there(addresses), chosen), &row(true, items)),
                 expected,
                 "{shown}"
             );
@@ -425,8 +452,7 @@ mod tests {
         let fixed = json!({"egressIPs": ["9.9.9.9", "8.8.8.8"]});
         assert_eq!(
             compare(
-                &spec(&fixed),
-                false,
+                &written_by(&fixed, false),
                 &row(true, vec![item("", "9.9.9.9", ""), item("", "8.8.8.8", "")])
             ),
             SpecDiff::UpToDate
@@ -434,49 +460,61 @@ mod tests {
     }
 
     #[test]
-    fn addresses_were_chosen_if_only_a_controller_wrote_them() {
-        let manager = |name: &str, field: &str| {
-            let fields = json!({"f:spec": {format!("f:{field}"): {}}});
-            serde_json::from_value::<Manager>(json!({"manager": name, "fieldsV1": fields}))
-                .expect("is one")
-        };
-        let of = spec(&json!({"externalIPPool": "p", "egressIP": "1.1.1.2"}));
-        for (managers, expected) in [
-            (
-                vec![
-                    manager("holdfast", "egressIP"),
-                    manager("kubectl", "externalIPPool"),
-                ],
-                true,
-            ),
-            (vec![manager("antrea-controller", "egressIP")], true),
-            (
-                vec![
-                    manager("holdfast", "egressIP"),
-                    manager("kubectl", "egressIP"),
-                ],
-                false,
-            ),
-            (vec![manager("kubectl", "egressIP")], false),
-            (vec![manager("holdfast", "egressIPs")], false),
+    fn ips_are_a_controllers_if_only_it_wrote_them() {
+        let fields = json!({"externalIPPool": "p", "egressIP": "1.1.1.2"});
+        let ours = ("holdfast", "egressIP");
+        for (owners, expected) in [
+            (vec![ours, ("kubectl", "externalIPPool")], true),
+            (vec![("antrea-controller", "egressIP")], true),
+            (vec![ours, ("kubectl", "egressIP")], false),
+            (vec![("kubectl", "egressIP")], false),
+            (vec![("holdfast", "egressIPs")], false),
             (vec![], false),
         ] {
-            assert_eq!(
-                addresses_were_chosen(&of, &managers),
-                expected,
-                "{managers:?}"
-            );
+            let written = egress(&fields, &owners).list_controller_ips();
+            assert_eq!(written.is_some(), expected, "{owners:?}");
         }
     }
 
     #[test]
-    fn a_replaced_allocation_is_not_requested() {
-        let put = |addresses: [&str; 2]| PutEgress {
+    fn what_was_written_for_an_earlier_spec_is_rewritten() {
+        let (one, two) = ("1.1.1.1", "2.2.2.2");
+        let (p, q) = (item("p", one, ""), item("q", "", two));
+        for (fields, row, expected) in [
+            (
+                json!({"externalIPPools": ["q"], "egressIP": two}),
+                row(true, vec![q.clone()]),
+                json!({"egressIP": null, "egressIPs": [two]}),
+            ),
+            (
+                json!({"externalIPPool": "q", "egressIPs": [one, two]}),
+                row(false, vec![q.clone()]),
+                json!({"egressIP": two, "egressIPs": null}),
+            ),
+            (
+                json!({"externalIPPools": ["p"], "egressIPs": [one, two]}),
+                row(true, vec![p.clone()]),
+                json!({"egressIPs": [one]}),
+            ),
+            (
+                json!({"externalIPPools": ["q", "p"], "egressIPs": [one, two]}),
+                row(true, vec![q, p]),
+                json!({"egressIPs": [two, one]}),
+            ),
+        ] {
+            let diff = compare(&written_by(&fields, true), &row);
+            assert_eq!(diff, patch(expected), "{fields}");
+        }
+    }
+
+    #[test]
+    fn only_a_users_ips_are_requested() {
+        let put = |items: [(&str, &str); 2]| PutEgress {
             name: "e".into(),
             uid: "u".into(),
             created: None,
             plural: true,
-            items: [("p", addresses[0]), ("q", addresses[1])]
+            items: items
                 .map(|(pool, address)| EgressItem {
                     pool: Some(pool.into()),
                     address: address.parse().ok(),
@@ -484,29 +522,27 @@ mod tests {
                 .to_vec(),
             rest: "".into(),
         };
-        let row = row(
-            true,
-            vec![item("p", "", "1.1.1.9"), item("q", "2.2.2.2", "")],
-        );
-        for (shown, chosen, expected) in [
-            // The first address was chosen and replaced since. The second is the user's.
-            (["1.1.1.2", "2.2.2.2"], true, ["", "2.2.2.2"]),
-            (["1.1.1.9", "2.2.2.2"], true, ["1.1.1.9", "2.2.2.2"]),
-            (["", "2.2.2.2"], true, ["", "2.2.2.2"]),
-            // A user wrote both.
-            (["1.1.1.2", "2.2.2.2"], false, ["1.1.1.2", "2.2.2.2"]),
-            (["1.1.1.9", ""], false, ["1.1.1.9", ""]),
+        let (ours, users) = ("1.1.1.9", "2.2.2.2");
+        let written = [ours, users].map(|it| it.parse().expect("is an address"));
+        let row = row(true, vec![item("p", "", ours), item("q", users, "")]);
+
+        for (pools, expected) in [
+            (["p", "q"], ["", users]),
+            (["q", "p"], [users, ""]),
+            (["p", "renamed"], ["", users]),
+            (["p", "other"], ["", ""]),
         ] {
-            let mut asked = put(shown);
-            drop_replaced_choices(&mut asked, chosen, &row);
-            assert_eq!(asked, put(expected), "{shown:?} {chosen}");
+            let mut asked = put([(pools[0], ours), (pools[1], users)]);
+            match_requests(&mut asked, &written, &row, |pool, _| &**pool == "renamed");
+            assert_eq!(asked, put([0, 1].map(|i| (pools[i], expected[i]))));
         }
+
         let mut another = PutEgress {
             uid: "v".into(),
-            ..put(["1.1.1.2", ""])
+            ..put([("p", ours), ("q", users)])
         };
-        drop_replaced_choices(&mut another, true, &row);
-        assert_eq!(another.items, put(["1.1.1.2", ""]).items);
+        match_requests(&mut another, &written, &row, |_, _| false);
+        assert_eq!(another.items, put([("p", ours), ("q", users)]).items);
     }
 
     #[test]

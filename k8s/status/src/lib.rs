@@ -43,7 +43,7 @@ pub use completion::{
 };
 pub use egress::{count_ineligible_nodes, egress_spec, egress_status};
 pub use egress_addresses::{
-    SpecDiff, addresses_were_chosen, chosen_address_was_removed, compare, drop_replaced_choices,
+    SpecDiff, chosen_address_was_removed, compare, keep_requested_ips,
 };
 pub use export::{Exported, List, Metadata, Whole, egress_annotations, list, pool_annotations};
 pub use ipam_claim::{claim_status, is_claim_unallocated};

@@ -29,8 +29,8 @@ const ITEMS_MAX: usize = 16;
 /// An address without a pool is static: somebody else puts it on a Node.
 pub(super) fn translate_egress(egress: &Egress, diagnostics: &mut Diagnostics) -> PutEgress {
     let metadata = &egress.metadata;
-    let spec = &egress.spec;
-    let plural = !spec.egress_ips.is_empty() || !spec.external_ip_pools.is_empty();
+    let spec = &egress.declared_spec();
+    let plural = spec.is_plural();
     let items = if plural {
         plural_items(spec, diagnostics)
     } else {

@@ -57,9 +57,25 @@ fn spec_schema() -> Value {
             "bandwidth": described(bandwidth, "Rate limit for egress traffic: rate in bits per second, burst in bits."),
         }),
     );
-    spec["oneOf"] = json!([
-        {"anyOf": [{"required": ["egressIP"]}, {"required": ["externalIPPool"]}]},
-        {"anyOf": [{"required": ["egressIPs"]}, {"required": ["externalIPPools"]}]},
+    // An edit from one form to the other keeps the IP field that Holdfast wrote, until Holdfast
+    // removes it. So only an edit may have a field of the other form.
+    let mut one_form = cel_rule(
+        "oldSelf.hasValue() || !((has(self.egressIP) && has(self.egressIPs)) \
+         || (has(self.egressIP) && has(self.externalIPPools)) \
+         || (has(self.egressIPs) && has(self.externalIPPool)))",
+        "use egressIP with externalIPPool, or egressIPs with externalIPPools",
+    );
+    one_form["optionalOldSelf"] = json!(true);
+    spec["x-kubernetes-validations"] = json!([
+        cel_rule(
+            "has(self.egressIP) || has(self.externalIPPool) || has(self.egressIPs) || has(self.externalIPPools)",
+            "set egressIP, externalIPPool, egressIPs or externalIPPools",
+        ),
+        cel_rule(
+            "!(has(self.externalIPPool) && has(self.externalIPPools))",
+            "set externalIPPool or externalIPPools, but not both",
+        ),
+        one_form,
     ]);
     spec
 }
