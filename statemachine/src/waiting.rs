@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::address_user::UserKind;
 use crate::holder::Holder;
 use crate::object::PoolId;
 use crate::tenant_denial::Barred;
@@ -198,7 +199,11 @@ impl fmt::Display for Waiting {
             Waiting::Queued => f.write_str("queued behind other work; it continues automatically"),
             Waiting::Barred(barred) => write!(f, "{barred}"),
             Waiting::AddressWithheld { address, why } => {
-                write!(f, "{address} cannot be allocated: {why}")
+                write!(f, "{address} cannot be allocated: {why}")?;
+                if matches!(why, Withheld::NamedBy(user) if user.kind == UserKind::ServiceSpec) {
+                    f.write_str("; remove it from that Service's loadBalancerIP or externalIPs")?;
+                }
+                Ok(())
             }
         }
     }

@@ -95,7 +95,7 @@ fn a_replayed_json_watch_gives_the_list() {
     for (noun, mut watch) in watches {
         eventually(noun, || {
             let mut replayed = BTreeMap::new();
-            for line in watch.seen() {
+            for line in watch.output() {
                 let event: Value = serde_json::from_str(line).expect("a line of JSON");
                 let item = (event["change"] != "gone").then(|| event["item"].to_string());
                 replayed.insert(event["name"].to_string(), item);

@@ -4,12 +4,13 @@
 //! Its size is bounded, however many replicas and pools there are.
 
 use std::fmt::Write;
+use std::net::IpAddr;
 
 use holdfast_k8s_objects::reasons::{ConditionReason, ConditionType};
 use holdfast_statemachine::command::{ReserveSpec, StatefulSetId};
 use holdfast_statemachine::ledger::{Block, Holding, blocks};
 use holdfast_statemachine::row::{OrdinalRow, ReservationRow};
-use holdfast_statemachine::{Ledger, Millis, Name, Range, Revision, Waiting};
+use holdfast_statemachine::{Ledger, Millis, Name, Range, Revision, Waiting, address};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -17,6 +18,8 @@ use super::shape::{Condition, time_of};
 
 /// The most blocks that are listed.
 const BLOCKS_MAX: usize = 100;
+/// The most ranges in `ips`. They fit into an object of the API server, even in IPv6.
+const RANGES_MAX: usize = 10_000;
 /// The most blocks in the summary line.
 const NAMED_MAX: usize = 3;
 /// The longest message of a condition, in bytes. A StatefulSet may name thousands of pools, and
@@ -40,6 +43,12 @@ pub struct ReservationStatus {
     pub blocks: Vec<ReservedBlock>,
     /// How many blocks there are.
     pub block_count: usize,
+    /// Every address that its Pods use or will use, as ascending ranges.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ips: Vec<String>,
+    /// Whether there are more ranges than `ips` can have.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ips_truncated: bool,
     /// The free addresses that are kept for growth, of each family.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub headroom: String,
@@ -133,6 +142,8 @@ pub fn reservation_status(
             addresses: String::new(),
             blocks: Vec::new(),
             block_count: 0,
+            ips: Vec::new(),
+            ips_truncated: false,
             headroom: String::new(),
             retained: None,
             conditions: vec![accepted, granted],
@@ -166,6 +177,8 @@ pub fn reservation_status(
             .map(|block| to_reserved_block(id, block))
             .collect(),
         block_count: blocks.len(),
+        ips: Vec::new(),
+        ips_truncated: false,
         headroom: headroom.join(", "),
         retained: find_retained_ordinals(ledger, id, spec),
         conditions: vec![accepted, granted],
@@ -174,6 +187,20 @@ pub fn reservation_status(
 }
 
 impl ReservationStatus {
+    /// Lists the current and the previous addresses of all of a StatefulSet's reservations.
+    pub fn put_ips(&mut self, ledger: &Ledger, ids: &[StatefulSetId]) {
+        let holdings = ids.iter().flat_map(|id| ledger.holdings(id));
+        let mut addresses: Vec<IpAddr> = holdings.map(|it| it.address).collect();
+        addresses.sort_unstable();
+
+        let mut ranges = addresses
+            .chunk_by(|below, above| address::offset(*below, 1) == Some(*above))
+            .filter_map(|run| Range::new(*run.first()?, *run.last()?));
+        let listed = ranges.by_ref().take(RANGES_MAX);
+        self.ips = listed.map(|range| range.to_string()).collect();
+        self.ips_truncated = ranges.next().is_some();
+    }
+
     /// Adds the condition `Hosted`, from the state of each Pod that has floating IPs or asks for them.
     pub fn put_hosted(&mut self, pods: &[(Name, Result<(), String>)], now: Millis) {
         if pods.is_empty() {
@@ -670,6 +697,25 @@ mod tests {
             "10.0.0.10-10.0.0.12, 2001:db8::10-2001:db8::12"
         );
         assert_eq!(shown["retained"], Value::Null);
+    }
+
+    #[test]
+    fn the_ips_include_those_that_old_pods_still_use() {
+        let mut ledger = Ledger::new();
+        let pools = [
+            pool("a", "10.0.0.10", "10.0.0.99"),
+            pool("b", "10.0.1.10", "10.0.1.99"),
+        ];
+        let first = [set(3, "a", &json!({})), bind(0), bind(1)];
+        apply(&mut ledger, pools.into_iter().chain(first));
+        apply(&mut ledger, [set(3, "b", &json!({}))]);
+
+        let mut shown = status(&ledger);
+        shown.put_ips(&ledger, &[id()]);
+
+        assert_eq!(shown.addresses, "10.0.1.10-10.0.1.12");
+        assert!(shown.ips[0].starts_with("10.0.0.10-10.0.0.1"), "{shown:?}");
+        assert_eq!(shown.ips[1..], ["10.0.1.10-10.0.1.12"]);
     }
 
     #[test]

@@ -117,9 +117,21 @@ pub fn translate_pod(
             None,
         );
         float.addresses = select_floating(fixed);
+        check_one_of_each_family(&float.addresses, metadata, &mut diagnostics);
         float.identity = check_identity(pod, &mut diagnostics);
     }
     diagnostics.finish(Vec::new()).map(|_| float)
+}
+
+fn check_one_of_each_family(fixed: &[IpAddr], pod: &ObjectMeta, diagnostics: &mut Diagnostics) {
+    if merge_by_family(fixed, &[]).len() < fixed.len() {
+        diagnostics.reject_field(
+            annotations::field_path("metadata", annotations::FIXED),
+            &pod.annotations[annotations::FIXED],
+            "one IP of each family, because only a StatefulSet gives each Pod one IP of a list; for a \
+             Deployment, remove the annotation, name a pool of just these IPs, and set maxSurge: 0",
+        );
+    }
 }
 
 /// An ordinal's address of each family, from a list of those of all ordinals.

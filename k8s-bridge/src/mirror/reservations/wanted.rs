@@ -136,9 +136,11 @@ pub fn build_desired_reservation(
             .iter()
             .map(|(of, row, since)| status(*of, Some(*row), *since))
             .reduce(ReservationStatus::joined);
+        let mut whole = joined.unwrap_or_else(|| status(&id, None, None));
+        whole.put_ips(rows, &ids);
         Some((
             owner,
-            joined.unwrap_or_else(|| status(&id, None, None)),
+            whole,
             row.is_some(),
             newest_grant_revisions(rows, &id),
         ))

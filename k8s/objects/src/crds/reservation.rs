@@ -87,6 +87,12 @@ fn status_schema() -> Value {
                 "Blocks of consecutive addresses for consecutive ordinals. At most 100 are listed.",
             ),
             "blockCount": described(integer(), "Total number of blocks."),
+            "ips": described(
+                array(text()),
+                "Every IP that the Pods use or will use, as ranges (first-last) or single addresses. During a \
+                 rollout, these are the old IPs and the new ones.",
+            ),
+            "ipsTruncated": described(json!({"type": "boolean"}), "True if ips has only the first 10,000 ranges."),
             "headroom": described(text(), "Free addresses left for scaling up."),
             "retained": described(
                 object(&[], retained),
