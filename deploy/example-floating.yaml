@@ -19,6 +19,6 @@ spec:
       labels: {app: db}
       annotations: {holdfast.dev/floating-ip-pools: lan}    # a static IP for each Pod
     spec:
-      readinessGates: [{conditionType: holdfast.dev/floating-ip}]    # not ready until its IP is hosted
+      readinessGates: [{conditionType: holdfast.dev/floating-ip}]    # added for you from Kubernetes 1.36
       terminationGracePeriodSeconds: 1
       containers: [{name: db, image: "busybox:1.37", command: [sh, -c, "hostname > index.html; httpd -f"]}]

@@ -60,14 +60,21 @@ runbookUrl: ""
 # Implied by agents with IPAM, unless they install no network (agent.manageNetworks alone) and the storage is not local.
 hostNetwork: false
 agent:
-  # Run the agent DaemonSet. Requires mode=standalone.
+  # Run the agent DaemonSet, which egressGateway also does. Requires mode=standalone.
   enabled: false
-  # Install the holdfast-ipam CNI plugin and the network configurations on each Node. See docs/cni-ipam.md.
+  # With `enabled: true`: install the holdfast-ipam CNI plugin and the network configurations on each Node. See docs/cni-ipam.md.
   ipam: true
-  # Host egress IPs and floating IPs. Requires agent.enabled. If your CNI has its own IPAM, set `ipam: false`. See docs/egress-gateway.md.
+  # Host floating IPs and egress IPs. Alone, it runs agents beside your own CNI, without holdfast-ipam. See docs/egress-gateway.md.
   # For floating IPs, also give an ExternalIPPool the annotation `holdfast.dev/floating: "true"`, and name that pool
   # in the Pod template's annotation `holdfast.dev/floating-ip-pools`. See docs/floating-ips.md.
   egressGateway: false
+  readinessGate:
+    # With egressGateway: give each new Pod with a floating IP the readiness gate, if the API server serves
+    # MutatingAdmissionPolicies. See docs/floating-ips.md#make-readiness-depend-on-it.
+    enabled: true
+    # The API version of that policy: v1, v1beta1 or v1alpha1. If empty, it is the newest that is served.
+    # Set it for `helm template`, which sees no API server.
+    apiVersion: ""
   # With egressGateway: only host the IPs, and let Cilium's egress gateway forward. Experimental. See docs/cilium.md.
   egressCilium: false
   # Outbound traffic of selected Pods after the gateway is removed: `pass` lets it leave as that of any other Pod, and `drop`

@@ -68,6 +68,8 @@ const CASES: &[Case] = &[
     (a::PEER_SOURCE, ExternalPool, "floating-ip", "floating", "pod-ip or floating-ip", LastAccepted),
     (a::FLOATING_POOLS, Template, "lan", "lan;wan", "ExternalIPPools", LastAccepted),
     (a::FLOATING_POOLS, Pod, "lan", "lan;wan", "ExternalIPPools", NotStored),
+    (a::READINESS_GATE, Template, "false", "no", BOOLEAN, NotStored),
+    (a::READINESS_GATE, Pod, "false", "no", BOOLEAN, NotStored),
     (a::FLOATING_IPS, Pod, "", "none", "IPv4 or IPv6", NotStored),
     (a::FIRST_FLOATING_IPS, Pod, "", "10.9.0.1", "UID=IPs", NotStored),
     (a::ALLOCATION_ORDER, Pool, "reuse-last", "last", "lowest", Absent),

@@ -8,7 +8,7 @@ use xshell::{Shell, cmd};
 
 const FILES: &str = "deploy/chart/files";
 /// The files of `deploy` that the templates read, as git pathspecs.
-const SOURCES: [&str; 13] = [
+const SOURCES: [&str; 14] = [
     "agent/daemonset.yaml",
     "agent/host-network.yaml",
     "agent/replica-services.yaml",
@@ -19,6 +19,7 @@ const SOURCES: [&str; 13] = [
     "options/cert-manager/certificates.yaml",
     "options/egress-gateway",
     "options/prometheus",
+    "options/readiness-gate/policy.yaml",
     ":!crds*/kustomization.yaml",
     ":!group/kustomization.yaml",
     ":!options/egress-gateway/kustomization.yaml",

@@ -15,6 +15,10 @@ A test checks that Helm and kustomize render the same objects.
 {{- /* Helm removes a value that is set to null. */ -}}
 {{- range $key := list "storage" "options" "pod" "jobs" "agent" }}{{ $_ := set $values $key (default (dict) (get $values $key)) }}{{ end }}
 {{- range $key := list "options" "pod" "updateStrategy" }}{{ $_ := set $values.agent $key (default (dict) (get $values.agent $key)) }}{{ end }}
+{{- /* The gateway alone brings its own agents, which leave the CNI as it is. */ -}}
+{{- if and $values.agent.egressGateway (not $values.agent.enabled) }}
+  {{- $_ := set (set $values.agent "enabled" true) "ipam" false }}
+{{- end }}
 {{- /* `storage` may be a plain size. With --reuse-values, values added since the installed release are missing. */ -}}
 {{- $storage := ternary (dict "size" $values.storage) $values.storage (kindIs "string" $values.storage) }}
 {{- $size := dig "size" "4Gi" $storage }}
@@ -92,8 +96,6 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
 {{- if $values.agent.egressGateway }}
   {{- if ne $values.mode "standalone" }}
     {{- fail "agent.egressGateway requires mode=standalone: with mode=antrea, antrea-agent hosts the egress IPs" }}
-  {{- else if not $values.agent.enabled }}
-    {{- fail "agent.egressGateway requires agent.enabled=true" }}
   {{- end }}
   {{- $paths = append $paths "files/options/egress-gateway/bgp.yaml" }}
   {{- range $file := list "agents" "replicas" }}
@@ -125,6 +127,7 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
 {{- end }}
 {{- $objects = concat $objects (include "holdfast.crdUpgrade" (dict "root" . "pod" $certs.spec.template.spec) | fromYamlArray) }}
 {{- $objects = concat $objects (include "holdfast.agentObjects" (dict "root" . "hostNetwork" $hostNetwork) | fromJsonArray) }}
+{{- $objects = concat $objects (include "holdfast.readinessGate" . | fromJsonArray) }}
 
 {{- $members := list }}
 {{- $endpoints := list }}
@@ -150,7 +153,7 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
   {{- if has $object.kind (list "ServiceMonitor" "PrometheusRule") }}
     {{- $_ := merge $object.metadata.labels (default (dict) $values.prometheusLabels) }}
   {{- end }}
-  {{- if not (has $object.kind (list "ClusterRole" "ClusterRoleBinding" "PriorityClass" "ValidatingAdmissionPolicy" "ValidatingAdmissionPolicyBinding")) }}
+  {{- if not (or (has $object.kind (list "ClusterRole" "ClusterRoleBinding" "PriorityClass")) (contains "AdmissionPolicy" $object.kind)) }}
     {{- $_ := set $object.metadata "namespace" $namespace }}
   {{- end }}
   {{- range $object.subjects }}

@@ -28,7 +28,7 @@ pub enum FloatingCause {
     /// No agent hosts any IP.
     #[error(
         "the Egress gateway is off, so the Pod's outbound traffic leaks, with the Node's IP as its \
-         source: set the chart's agent.egressGateway"
+         source: set the chart's agent.egressGateway=true"
     )]
     GatewayOff,
     /// The Pod has no sandbox.

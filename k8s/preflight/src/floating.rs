@@ -26,16 +26,53 @@ async fn list(
     }
 }
 
-/// Says nothing about a cluster that uses none, or whose StatefulSets it may not read.
+/// A warning if no admission policy can give Pods the readiness gate.
+async fn check_readiness_gate(client: &Client) -> Option<Check> {
+    const SUBJECT: &str = "readiness gate";
+
+    for version in ["v1", "v1beta1", "v1alpha1"] {
+        let group = format!("admissionregistration.k8s.io/{version}");
+        let served = match with_timeout(client.list_api_group_resources(&group)).await {
+            Ok(served) => served.resources,
+            Err(error) if error.status_code() == Some(404) => continue,
+            Err(error) => return Some(Check::unknown(SUBJECT, &error.to_string())),
+        };
+        if served.iter().any(|it| it.kind == "MutatingAdmissionPolicy") {
+            return None;
+        }
+    }
+
+    let found = "Pods with a floating IP do not get it by themselves, because the API server serves no \
+                 MutatingAdmissionPolicies, as before Kubernetes 1.36";
+    let todo = "set `readinessGates: [{conditionType: holdfast.dev/floating-ip}]` in their templates: see \
+                \"Make readiness depend on it\" in docs/floating-ips.md";
+    Some(Check::new(Finding::failed(SUBJECT, found, todo), false))
+}
+
+/// Says nothing about a cluster that neither uses nor plans any.
 pub async fn check(client: &Client, plan: &Plan) -> Vec<Check> {
     let mut sets = list(client, "apps", "v1", "StatefulSet")
         .await
         .unwrap_or_default();
     sets.retain(|set| list_pool_names(set).next().is_some());
-    if sets.is_empty() {
-        return Vec::new();
-    }
 
+    let mut checks = Vec::new();
+    if (plan.egress_gateway && !plan.egress_cilium) || !sets.iter().all(has_readiness_gate) {
+        checks.extend(check_readiness_gate(client).await);
+    }
+    if !sets.is_empty() {
+        checks.extend(check_sets(client, plan, &sets).await);
+    }
+    checks
+}
+
+fn has_readiness_gate(set: &DynamicObject) -> bool {
+    let gates = set.data["spec"]["template"]["spec"]["readinessGates"].as_array();
+    let mut gates = gates.into_iter().flatten();
+    gates.any(|gate| gate["conditionType"] == "holdfast.dev/floating-ip")
+}
+
+async fn check_sets(client: &Client, plan: &Plan, sets: &[DynamicObject]) -> Vec<Check> {
     let listed = tokio::try_join!(
         list(client, "crd.antrea.io", "v1beta1", "ExternalIPPool"),
         list(client, "holdfast.dev", "v1beta1", "Reservation")
@@ -111,7 +148,7 @@ fn check_set(
         None => (!plan.egress_gateway || plan.egress_cilium).then(|| {
             fail(
                 "it needs Holdfast's own Egress gateway",
-                "set the chart's agent.egressGateway, without agent.egressCilium",
+                "set the chart's agent.egressGateway=true,agent.egressCilium=false",
             )
         }),
     }

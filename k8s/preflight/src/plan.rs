@@ -27,7 +27,7 @@ pub struct Plan {
     pub agent_node_selector: BTreeMap<String, String>,
     /// `agent.enabled` and `agent.ipam`
     pub ipam: bool,
-    /// `agent.enabled` and `agent.egressGateway`
+    /// `agent.egressGateway`
     pub egress_gateway: bool,
     /// `agent.egressCilium`
     pub egress_cilium: bool,

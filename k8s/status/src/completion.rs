@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 /// The most older Egresses that a message names.
 const OLDER_MAX: usize = 3;
-const NO_GATEWAY_MESSAGE: &str = "no traffic is SNATed, because the Egress gateway is off: set the chart values agent.enabled and agent.egressGateway";
+const NO_GATEWAY_MESSAGE: &str = "no traffic is SNATed, because the Egress gateway is off: set the chart's agent.egressGateway=true";
 
 /// Why an object's current spec is not in effect.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -65,6 +65,8 @@ pub const FLOATING: &str = "holdfast.dev/floating";
 pub const PEER_SOURCE: &str = "holdfast.dev/peer-source";
 /// The ExternalIPPools of a Pod's floating IPs.
 pub const FLOATING_POOLS: &str = "holdfast.dev/floating-ip-pools";
+/// Whether the admission policy gives a Pod the floating IPs' readiness gate.
+pub const READINESS_GATE: &str = "holdfast.dev/readiness-gate";
 /// A Pod's floating IPs, as the controller writes them.
 pub const FLOATING_IPS: &str = "holdfast.dev/floating-ips";
 /// The only floating IPs that a Pod can have, with its UID, as the controller writes them.
@@ -133,7 +135,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// Every supported annotation, with its valid locations and their description. Fixed addresses are
 /// valid on Pods only for Antrea's agents, so that they cause no warning in mode `antrea`.
-const SUPPORTED: [(&str, &[Site], &str); 33] = [
+const SUPPORTED: [(&str, &[Site], &str); 34] = [
     (
         POOLS,
         &[
@@ -208,6 +210,11 @@ const SUPPORTED: [(&str, &[Site], &str); 33] = [
     ),
     (
         FLOATING_POOLS,
+        &[Site::PodTemplate, Site::Object(Kind::Pod)],
+        "Pod templates (spec.template.metadata) and Pods",
+    ),
+    (
+        READINESS_GATE,
         &[Site::PodTemplate, Site::Object(Kind::Pod)],
         "Pod templates (spec.template.metadata) and Pods",
     ),

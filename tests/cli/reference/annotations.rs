@@ -126,6 +126,14 @@ pub const ALL: [Annotation; 33] = [
         fallback: "the last accepted value",
     },
     Annotation {
+        name: annotations::READINESS_GATE,
+        examples: &["false", "true"],
+        objects: "Pod template, Pod",
+        text: "Whether a new Pod with a floating IP is given the [readiness gate](../floating-ips.md#make-readiness-depend-on-it).",
+        default: "`true`, unless the Pod may wait for its predecessor's IP",
+        fallback: "the default",
+    },
+    Annotation {
         name: annotations::FLOATING_IPS,
         examples: &["10.88.200.11"],
         objects: "Pod",

@@ -5,8 +5,9 @@
 use std::path::Path;
 
 use holdfast_e2e::control_plane::{ControlPlane, new_control_plane};
+use holdfast_e2e::manual::Page;
 use holdfast_e2e::tools::{HELMS, last_release, tool};
-use holdfast_test_support::{ROOT, Ran};
+use holdfast_test_support::{ROOT, Ran, eventually};
 
 /// `helm package deploy/chart` at release 0.1.0.
 const RELEASED: &str = "tests/e2e/tests/apiserver/chart-9f02e8c.tgz";
@@ -636,4 +637,103 @@ fn the_manifest_of_the_bridged_example_applies_after_its_pools() {
     new_control_plane()
         .shell(Path::new(ROOT), &script)
         .expect(0);
+}
+
+/// Whether a Pod of this owner, with these annotations and this spec, is given the readiness gate.
+fn is_gated(operator: &Operator, owner: &str, annotations: &str, spec: &str) -> bool {
+    let pod = format!(
+        "{{apiVersion: v1, kind: Pod, metadata: {{name: a, annotations: {{{annotations}}}, \
+         ownerReferences: [{{apiVersion: apps/v1, kind: {owner}, name: a, uid: a, controller: true}}]}}, \
+         spec: {{containers: [{{name: a, image: a}}], {spec}}}}}"
+    );
+    let gates = operator.run(&format!(
+        "kubectl create --dry-run=server -o jsonpath={{..conditionType}} -f - <<< '---\n{pod}'"
+    ));
+    let count = gates.matches("holdfast.dev/floating-ip").count();
+    assert!(count <= 1, "{gates}");
+    count == 1
+}
+
+#[test]
+fn an_annotation_is_enough_for_the_readiness_gate() {
+    const POOL: &str = "holdfast.dev/floating-ip-pools: misspelt";
+    const IDENTITY: &str = "holdfast.dev/identity: a, holdfast.dev/when-deleted: 1h";
+    const LABELS: &str = "holdfast.dev/identity-labels: a, holdfast.dev/when-deleted: 1h";
+    const FIXED: &str = "ipam.antrea.io/pod-ips: 10.0.0.1";
+    let control_plane = new_control_plane();
+
+    for helm in HELMS {
+        let operator = Operator {
+            control_plane: &control_plane,
+            helm,
+        };
+        let change = |command: &str, expected: bool| {
+            operator.run(command);
+            eventually(command, || {
+                (is_gated(&operator, "StatefulSet", POOL, "") == expected).then_some(())
+            });
+            let kinds = operator.run("helm get manifest holdfast 2>&1 || true");
+            assert!(!kinds.contains("holdfast-networks"));
+            kinds.contains("kind: DaemonSet")
+        };
+        assert!(!change(&format!("{INSTALL} --set crds.install=false"), false));
+        assert!(change(&format!("{UPGRADE} --set agent.egressGateway=true"), true));
+
+        let opted_in = format!(r#"{IDENTITY}, holdfast.dev/readiness-gate: "true""#);
+        for (owner, annotations, spec, expected) in [
+            ("StatefulSet", FIXED, "", true),
+            ("StatefulSet", "", "readinessGates: [{conditionType: other}]", true),
+            ("StatefulSet", "", "readinessGates: [{conditionType: holdfast.dev/floating-ip}]", true),
+            ("StatefulSet", "", "hostNetwork: true", false),
+            ("StatefulSet", r#"holdfast.dev/readiness-gate: "false""#, "", false),
+            ("StrimziPodSet", LABELS, "", true),
+            ("ReplicaSet", "", "", true),
+            ("ReplicaSet", "holdfast.dev/identity: a", "", true),
+            ("ReplicaSet", IDENTITY, "", false),
+            ("ReplicaSet", LABELS, "", false),
+            ("ReplicaSet", FIXED, "", false),
+            ("ReplicaSet", &opted_in, "", true),
+        ] {
+            let found = is_gated(&operator, owner, &format!("{POOL}, {annotations}"), spec);
+            assert_eq!(found, expected, "{helm}: {owner} {annotations} {spec}");
+        }
+        for annotations in ["", r#"holdfast.dev/floating-ip-pools: " ,""#] {
+            assert!(!is_gated(&operator, "StatefulSet", annotations, ""));
+        }
+
+        assert!(change(&format!("{UPGRADE} --set agent.readinessGate.enabled=false"), false));
+        assert!(change("helm rollback holdfast 2", true));
+        assert!(!change(&format!("{UPGRADE} --set agent.egressGateway=false"), false));
+        assert!(change("helm rollback holdfast 2", true));
+        assert!(!change("helm rollback holdfast 1", false));
+        assert!(change("helm rollback holdfast 2", true));
+        assert!(!change("helm uninstall holdfast", false));
+    }
+}
+
+#[test]
+fn an_upgrade_of_another_chart_keeps_the_gate_that_the_manual_patches_in() {
+    let page = Page::read("docs/floating-ips.md").section("Make readiness depend on it");
+    let control_plane = new_control_plane();
+
+    for helm in HELMS {
+        let operator = Operator {
+            control_plane: &control_plane,
+            helm,
+        };
+        let printed = operator.run(&format!(
+            r#"cd "$(mktemp -d)"; trap 'rm -r "$PWD"' EXIT; mkdir templates
+            echo '{{apiVersion: v2, name: db, version: 1.0.0}}' > Chart.yaml
+            printf '%s\n' 'apiVersion: apps/v1' 'kind: StatefulSet' 'metadata: {{name: db}}' \
+                'spec: {{selector: {{matchLabels: {{a: b}}}}, template: {{metadata: {{labels: {{a: b}}}},' \
+                '  spec: {{containers: [{{name: a, image: "{{{{ .Values.image }}}}"}}]}}}}}}' > templates/db.yaml
+            helm -n default install db . --set image=one
+            {}
+            helm -n default upgrade db . --set image=two
+            kubectl get statefulset db -o jsonpath='{{.spec..image}} {{.spec..conditionType}}'
+            helm -n default uninstall db"#,
+            page.steps[0].command
+        ));
+        assert!(printed.contains("two holdfast.dev/floating-ip"), "{helm}: {printed}");
+    }
 }

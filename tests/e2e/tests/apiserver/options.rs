@@ -420,18 +420,22 @@ fn the_chart_makes_the_same_gateway_and_refuses_it_beside_antrea() {
         );
     }
 
-    for (value, needed) in [
-        ("--set=mode=antrea", "mode=standalone"),
-        ("--set=agent.enabled=false", "agent.enabled"),
-    ] {
-        let refused = run(template("holdfast").args([GATEWAY, value]))
-            .expect(1)
-            .err;
-        assert!(
-            refused.contains(&format!("agent.egressGateway requires {needed}")),
-            "{refused}"
-        );
-    }
+    let refused = run(template("holdfast").args([GATEWAY, "--set=mode=antrea"]))
+        .expect(1)
+        .err;
+    assert!(
+        refused.contains("agent.egressGateway requires mode=standalone"),
+        "{refused}"
+    );
+}
+
+#[test]
+fn one_switch_makes_the_gateway_and_a_value_its_policy() {
+    let own = kustomization("deploy/gateway", "readiness-gate", "holdfast");
+    let made = control_plane().kubectl(&["kustomize", text(own.path())]);
+    let values = "--set=agent.egressGateway=true,agent.readinessGate.apiVersion=v1,hostNetwork=true";
+
+    assert_eq!(by_helm("holdfast", &[values]), objects(&made.expect(0).out));
 }
 
 #[test]

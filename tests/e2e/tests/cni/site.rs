@@ -76,7 +76,7 @@ impl Fixture for Site {
     fn start(directory: PathBuf) -> Site {
         let site = Site(Network::start(directory));
         site.run_preflight().expect(0);
-        site.install_holdfast(",agent.enabled=true,agent.egressGateway=true,agent.ipam=false");
+        site.install_holdfast(",agent.egressGateway=true");
 
         let mut objects = vec![
             build_pool(POOLS[V4], "10.88.200.1", "10.88.200.99"),

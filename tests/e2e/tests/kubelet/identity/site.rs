@@ -91,7 +91,7 @@ impl Site {
             kubectl create namespace shop
             kubectl create namespace other
             helm install holdfast deploy/chart -n holdfast --create-namespace --wait --timeout=8m \
-                --set storage.local.enabled=true,agent.enabled=true,agent.egressGateway=true,agent.ipam=false"
+                --set storage.local.enabled=true,agent.egressGateway=true"
         ));
 
         let ranges = [

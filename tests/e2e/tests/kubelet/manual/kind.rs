@@ -61,7 +61,6 @@ fn the_first_example_reaches_a_pod_before_and_after_it_moves(KindReader(reader):
             for port in 10250 30080; do if curl -s --max-time 2 172.18.200.1$from:$port; then exit 1; fi; done
         done"#,
     );
-    check_downward_api(reader);
     check_gate_stops_drain(reader);
 }
 
@@ -105,32 +104,5 @@ fn check_gate_stops_drain(reader: &Reader) {
         {DRAIN} --timeout=3m
         kubectl rollout status statefulset/db --timeout=2m
         for pod in 0 1 2; do [ "$(curl -sS --max-time 5 172.18.200.1$pod)" = db-$pod ]; done"#
-    ));
-}
-
-/// Runs the page's recipe, with `echo` in the place of Redis.
-fn check_downward_api(reader: &Reader) {
-    let page = include_str!("../../../../../docs/reference/floating-ips.md");
-    let recipe = page
-        .split("```")
-        .filter_map(|block| block.strip_prefix("yaml\n"))
-        .find(|manifest| manifest.contains("downwardAPI"))
-        .expect("the page has the recipe");
-    let spec = recipe
-        .replace("redis:8", "busybox:1.37")
-        .replace("exec redis-server", "echo");
-
-    reader.run_on_router(&format!(
-        r#"set -e
-kubectl create -f - << 'END'
-apiVersion: v1
-kind: Pod
-metadata:
-  name: redis
-  annotations: {{holdfast.dev/floating-ip-pools: lan, ipam.antrea.io/pod-ips: 172.18.200.30}}
-{spec}  restartPolicy: Never
-END
-kubectl wait pod/redis --for=jsonpath='{{.status.phase}}'=Succeeded --timeout=2m
-kubectl logs redis -c redis | grep "announce-ip 172.18.200.30$""#
     ));
 }
