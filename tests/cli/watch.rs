@@ -78,8 +78,8 @@ fn edit_examples(directory: &Path) {
     std::fs::remove_file(directory.join("60-egresses.yaml")).expect("it exists");
 }
 
-#[test]
-fn a_replayed_json_watch_gives_the_list() {
+#[tokio::test]
+async fn a_replayed_json_watch_gives_the_list() {
     let directory = copied_examples();
     let dev = Dev::start(directory.path());
     let mut watches = ["egress", "floating", "grant", "node", "pool", "reservation"].map(|noun| {
@@ -93,7 +93,7 @@ fn a_replayed_json_watch_gives_the_list() {
     watches[1].1.line(|line| line.contains("gateway-1"));
 
     for (noun, mut watch) in watches {
-        eventually(noun, || {
+        eventually(noun, async || {
             let mut replayed = BTreeMap::new();
             for line in watch.output() {
                 let event: Value = serde_json::from_str(line).expect("a line of JSON");
@@ -105,7 +105,8 @@ fn a_replayed_json_watch_gives_the_list() {
             let list = dev.holdfast(&[noun, "list", "-o", "json"]).expect(0).json();
             let items = list["items"].as_array().expect("a list");
             (replayed == items.iter().map(Value::to_string).collect()).then_some(())
-        });
+        })
+        .await;
     }
 }
 
@@ -127,11 +128,20 @@ fn the_watch_and_the_history_name_a_floating_ip_with_its_pod_and_node() {
         ("--pod=bank/db-1", &both),
         ("--node=worker-2", &both[1..]),
     ] {
-        let history = dev.holdfast(&["history", of, "-o", "json"]).expect(0).json();
+        let history = dev
+            .holdfast(&["history", of, "-o", "json"])
+            .expect(0)
+            .json();
         let items = history["items"].as_array().expect("a list").iter();
         let found: Vec<_> = items
             .filter(|it| it["pod"] == "bank/db-1" && it["address"] == "172.18.200.11")
-            .map(|it| format!("{} {}", it["node"].as_str().expect("text"), it["to"].is_null()))
+            .map(|it| {
+                format!(
+                    "{} {}",
+                    it["node"].as_str().expect("text"),
+                    it["to"].is_null()
+                )
+            })
             .collect();
         assert_eq!(found, expected, "{of}");
     }

@@ -41,10 +41,11 @@ pub const NFT: Prerequisite = Program("nft", "nftables");
 pub const PKILL: Prerequisite = Program("pkill", "procps");
 pub const QEMU: Prerequisite = Program("qemu-system-x86_64", "qemu-system-x86");
 pub const READELF: Prerequisite = Program("readelf", "binutils");
+pub const REDIS: Prerequisite = Program("redis-cli", "redis-tools");
 pub const RUNC: Prerequisite = Program("runc", "runc");
 pub const TCPDUMP: Prerequisite = Program("tcpdump", "tcpdump");
 pub const XZ: Prerequisite = Program("xz", "xz-utils");
-pub const INSTALLABLE: [Prerequisite; 20] = [
+pub const INSTALLABLE: [Prerequisite; 21] = [
     ARPING,
     BIRD,
     BUILDAH,
@@ -60,6 +61,7 @@ pub const INSTALLABLE: [Prerequisite; 20] = [
     PKILL,
     QEMU,
     READELF,
+    REDIS,
     RUNC,
     TCPDUMP,
     XZ,

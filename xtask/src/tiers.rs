@@ -7,7 +7,7 @@ use xshell::{Cmd, Shell, cmd};
 use crate::prerequisites::Prerequisite::{self, BridgeNetfilter, Ebpf, Faketime, Root};
 use crate::prerequisites::{
     self, ARPING, BIRD, BUILDAH, CLANG, CONNTRACK, FRR, IP, IPSET, IPTABLES, JQ, MKFS, NFT, PKILL,
-    QEMU, READELF, RUNC, TCPDUMP, XZ,
+    QEMU, READELF, REDIS, RUNC, TCPDUMP, XZ,
 };
 use crate::tools::{self, Tool};
 use crate::{build, dist, image};
@@ -91,10 +91,28 @@ pub const EGRESS: Tier = Tier {
 pub const ADDONS: Tier = Tier {
     name: "addons",
     selection: "--test addons",
-    sources: &["tests/e2e/tests/addons.rs"],
-    prerequisites: &[Root, BridgeNetfilter, IP, IPSET, IPTABLES, NFT],
-    tools: &[Tool::Kubernetes, Tool::Etcd, Tool::KubeRouter],
-    build: |_| Ok(()),
+    sources: &["tests/e2e/tests/addons"],
+    prerequisites: &[
+        Root,
+        BridgeNetfilter,
+        IP,
+        IPSET,
+        IPTABLES,
+        JQ,
+        NFT,
+        PKILL,
+        READELF,
+        REDIS,
+        RUNC,
+    ],
+    tools: &[
+        Tool::Kubernetes,
+        Tool::Etcd,
+        Tool::Containerd,
+        Tool::DebianPlugins,
+        Tool::KubeRouter,
+    ],
+    build: image::build_test_image,
 };
 
 /// Each has a tier of its own, so that a run builds only the CNI that it tests.

@@ -228,7 +228,8 @@ fn stable_json<T: ListView>(item: &T) -> Value {
             Value::Array(items) => pending.extend(items),
             Value::Object(fields) => {
                 // A label may have the name of such a field, but is a text.
-                fields.retain(|name, it| !(it.is_number() && T::VOLATILE_FIELDS.contains(&&**name)));
+                fields
+                    .retain(|name, it| !(it.is_number() && T::VOLATILE_FIELDS.contains(&&**name)));
                 pending.extend(fields.values_mut());
             }
             _ => {}

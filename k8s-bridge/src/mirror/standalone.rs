@@ -7,9 +7,9 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
-    Awaited, SpecDiff, awaited, chosen_address_was_removed, compare,
-    complete, differs_only_in_pruned_count, is_newer, is_newer_in, is_up_to_date, json_bytes,
-    pruned_count, put_egress_ready, put_selected_pods, spec_is_not_written, time_of,
+    Awaited, SpecDiff, awaited, chosen_address_was_removed, compare, complete,
+    differs_only_in_pruned_count, is_newer, is_newer_in, is_up_to_date, json_bytes, pruned_count,
+    put_egress_ready, put_selected_pods, spec_is_not_written, time_of,
 };
 use holdfast_statemachine::Name;
 use jiff::Timestamp;

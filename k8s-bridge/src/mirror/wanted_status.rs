@@ -6,10 +6,10 @@ use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
-    IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff,
-    compare, cut_to_size, egress_status, external_ip_pool_status,
-    ip_pool_status, loses_pods, pool_changed, pool_entries, put_duplicate, realised_status, refuse,
-    steered, warn_of_floating_pods, warn_of_pod_range,
+    IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff, compare,
+    cut_to_size, egress_status, external_ip_pool_status, ip_pool_status, loses_pods, pool_changed,
+    pool_entries, put_duplicate, realised_status, refuse, steered, warn_of_floating_pods,
+    warn_of_pod_range,
 };
 use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::{Action, Name, PoolId, PoolKind};

@@ -11,9 +11,7 @@ use std::net::IpAddr;
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
-use holdfast_k8s_status::{
-    ListedAddress, ListedPod, left_out, listed_items,
-};
+use holdfast_k8s_status::{ListedAddress, ListedPod, left_out, listed_items};
 use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy, Mode};
 use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, StatefulSetId};

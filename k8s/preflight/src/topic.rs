@@ -98,7 +98,10 @@ impl Topic {
             ],
             Topic::ServiceCidrs => &[("ServiceCIDRs", "never; it only warns")],
             Topic::Bgp => &[("BGP", "never; it only warns")],
-            Topic::FloatingIps => &[("readiness gate", "never; it only warns"), ("floating IPs", "never; it only warns")],
+            Topic::FloatingIps => &[
+                ("readiness gate", "never; it only warns"),
+                ("floating IPs", "never; it only warns"),
+            ],
         }
     }
 }

@@ -42,9 +42,7 @@ pub use completion::{
     put_egress_ready, refuse, spec_is_not_written, warn_of_floating_pods, warn_of_pod_range,
 };
 pub use egress::{count_ineligible_nodes, egress_spec, egress_status};
-pub use egress_addresses::{
-    SpecDiff, chosen_address_was_removed, compare, keep_requested_ips,
-};
+pub use egress_addresses::{SpecDiff, chosen_address_was_removed, compare, keep_requested_ips};
 pub use export::{Exported, List, Metadata, Whole, egress_annotations, list, pool_annotations};
 pub use ipam_claim::{claim_status, is_claim_unallocated};
 pub use listed_address::{ListedAddress, ListedPod, listed_items};

@@ -53,7 +53,9 @@ fn check_value(key: &str, value: &str, metadata: &ObjectMeta) -> Result<(), Faul
         a::EXCLUDE => a::exclude(value).map(drop),
         a::NAMESPACES => a::namespaces(value).map(drop),
         a::QUOTA => a::quota(value).map(drop),
-        a::STRICT | a::FLOATING | a::IMPORT | a::DELETE_IN_USE | a::READINESS_GATE => a::strict(value).map(drop),
+        a::STRICT | a::FLOATING | a::IMPORT | a::DELETE_IN_USE | a::READINESS_GATE => {
+            a::strict(value).map(drop)
+        }
         a::IDENTITY | a::STATIC_NODE => check_name(value),
         a::EXTERNAL_IP_POOL => check_name(value.trim()),
         a::IDENTITY_LABELS => check_label_keys(value),

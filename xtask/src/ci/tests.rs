@@ -196,7 +196,7 @@ fn a_page_or_a_test_repeats_only_the_steps_that_read_it() {
         ("docs/concepts.md", "quick lints; pages"),
         ("docs/images/terminal.svg", "quick lints; pages"),
         (
-            "tests/e2e/tests/addons.rs",
+            "tests/e2e/tests/addons/main.rs",
             "quick lints; clippy; pages; addons",
         ),
         (

@@ -250,7 +250,10 @@ fn a_reservation_moves_into_the_range_that_its_pool_adds<M: Machine>() {
         fixed: vec![[10, 0, 0, 22].into()],
         ..spec(1, &["p"])
     };
-    assert_eq!(fixture.reserve("s", moved).waiting[0].code(), "AddressOutside");
+    assert_eq!(
+        fixture.reserve("s", moved).waiting[0].code(),
+        "AddressOutside"
+    );
 
     fixture.act(raise_rules(7));
     assert_eq!(

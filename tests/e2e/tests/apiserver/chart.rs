@@ -5,9 +5,10 @@
 use std::path::Path;
 
 use holdfast_e2e::control_plane::{ControlPlane, new_control_plane};
+use holdfast_e2e::lab::wait::until;
 use holdfast_e2e::manual::Page;
 use holdfast_e2e::tools::{HELMS, last_release, tool};
-use holdfast_test_support::{ROOT, Ran, eventually};
+use holdfast_test_support::{ROOT, Ran};
 
 /// `helm package deploy/chart` at release 0.1.0.
 const RELEASED: &str = "tests/e2e/tests/apiserver/chart-9f02e8c.tgz";
@@ -669,23 +670,43 @@ fn an_annotation_is_enough_for_the_readiness_gate() {
         };
         let change = |command: &str, expected: bool| {
             operator.run(command);
-            eventually(command, || {
-                (is_gated(&operator, "StatefulSet", POOL, "") == expected).then_some(())
-            });
+            let is_found = || is_gated(&operator, "StatefulSet", POOL, "");
+            until(command, is_found, |found| *found == expected);
             let kinds = operator.run("helm get manifest holdfast 2>&1 || true");
             assert!(!kinds.contains("holdfast-networks"));
             kinds.contains("kind: DaemonSet")
         };
-        assert!(!change(&format!("{INSTALL} --set crds.install=false"), false));
-        assert!(change(&format!("{UPGRADE} --set agent.egressGateway=true"), true));
+        assert!(!change(
+            &format!("{INSTALL} --set crds.install=false"),
+            false
+        ));
+        assert!(change(
+            &format!("{UPGRADE} --set agent.egressGateway=true"),
+            true
+        ));
 
         let opted_in = format!(r#"{IDENTITY}, holdfast.dev/readiness-gate: "true""#);
         for (owner, annotations, spec, expected) in [
             ("StatefulSet", FIXED, "", true),
-            ("StatefulSet", "", "readinessGates: [{conditionType: other}]", true),
-            ("StatefulSet", "", "readinessGates: [{conditionType: holdfast.dev/floating-ip}]", true),
+            (
+                "StatefulSet",
+                "",
+                "readinessGates: [{conditionType: other}]",
+                true,
+            ),
+            (
+                "StatefulSet",
+                "",
+                "readinessGates: [{conditionType: holdfast.dev/floating-ip}]",
+                true,
+            ),
             ("StatefulSet", "", "hostNetwork: true", false),
-            ("StatefulSet", r#"holdfast.dev/readiness-gate: "false""#, "", false),
+            (
+                "StatefulSet",
+                r#"holdfast.dev/readiness-gate: "false""#,
+                "",
+                false,
+            ),
             ("StrimziPodSet", LABELS, "", true),
             ("ReplicaSet", "", "", true),
             ("ReplicaSet", "holdfast.dev/identity: a", "", true),
@@ -701,9 +722,15 @@ fn an_annotation_is_enough_for_the_readiness_gate() {
             assert!(!is_gated(&operator, "StatefulSet", annotations, ""));
         }
 
-        assert!(change(&format!("{UPGRADE} --set agent.readinessGate.enabled=false"), false));
+        assert!(change(
+            &format!("{UPGRADE} --set agent.readinessGate.enabled=false"),
+            false
+        ));
         assert!(change("helm rollback holdfast 2", true));
-        assert!(!change(&format!("{UPGRADE} --set agent.egressGateway=false"), false));
+        assert!(!change(
+            &format!("{UPGRADE} --set agent.egressGateway=false"),
+            false
+        ));
         assert!(change("helm rollback holdfast 2", true));
         assert!(!change("helm rollback holdfast 1", false));
         assert!(change("helm rollback holdfast 2", true));
@@ -734,6 +761,9 @@ fn an_upgrade_of_another_chart_keeps_the_gate_that_the_manual_patches_in() {
             helm -n default uninstall db"#,
             page.steps[0].command
         ));
-        assert!(printed.contains("two holdfast.dev/floating-ip"), "{helm}: {printed}");
+        assert!(
+            printed.contains("two holdfast.dev/floating-ip"),
+            "{helm}: {printed}"
+        );
     }
 }

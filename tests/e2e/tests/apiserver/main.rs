@@ -14,6 +14,7 @@ mod collector;
 mod container;
 mod definitions;
 mod duplicates;
+mod edits;
 mod egresses;
 mod etcd_restore;
 mod failover;

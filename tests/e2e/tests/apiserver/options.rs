@@ -433,7 +433,8 @@ fn the_chart_makes_the_same_gateway_and_refuses_it_beside_antrea() {
 fn one_switch_makes_the_gateway_and_a_value_its_policy() {
     let own = kustomization("deploy/gateway", "readiness-gate", "holdfast");
     let made = control_plane().kubectl(&["kustomize", text(own.path())]);
-    let values = "--set=agent.egressGateway=true,agent.readinessGate.apiVersion=v1,hostNetwork=true";
+    let values =
+        "--set=agent.egressGateway=true,agent.readinessGate.apiVersion=v1,hostNetwork=true";
 
     assert_eq!(by_helm("holdfast", &[values]), objects(&made.expect(0).out));
 }

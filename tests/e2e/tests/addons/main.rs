@@ -1,6 +1,8 @@
 //! Floating IPs beside the real programs that also write a Node's netfilter rules: kube-proxy in both
 //! modes, and kube-router, whose policy engine k3s embeds.
 
+mod redis;
+
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -31,7 +33,10 @@ const CASES: &[Case<Lab>] = &[
 ];
 
 fn main() -> ExitCode {
-    lan::main(vec![Suite::new("addons", CASES)])
+    lan::main(vec![
+        Suite::new("addons", CASES),
+        Suite::new("redis", redis::CASES),
+    ])
 }
 
 fn expose_api_server(lab: &Lab) -> Process {
