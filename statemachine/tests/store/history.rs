@@ -38,6 +38,7 @@ fn brief(interval: &Interval) -> (String, Option<u64>, Option<u64>) {
         } => format!("{address} of {egress} on {node}"),
         Subject::Bound { ordinal, pod, .. } => format!("{ordinal} bound to {}", pod.uid),
         Subject::Attached { address, id, .. } => format!("{address} in {}", id.container),
+        Subject::Floating(it) => format!("{} on {}", it.address, it.node),
     };
     (
         who,

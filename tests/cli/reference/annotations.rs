@@ -23,7 +23,7 @@ const LAST_VALID: &str = "the last valid value";
 const REFUSED: &str = "the last valid version of the whole Egress";
 const POOLS: &str = "IPPool, ExternalIPPool";
 
-pub const ALL: [Annotation; 33] = [
+pub const ALL: [Annotation; 34] = [
     Annotation {
         name: annotations::POOLS,
         examples: &["pods", "pods,six"],

@@ -57,9 +57,12 @@ impl EgressManifest {
 
     fn to_fields(&self, number: u8) -> Value {
         let names: Vec<_> = self.pools.iter().map(|it| format!("p{}", it.0)).collect();
-        let show = |&(pool, is_named): &(u8, bool)| match is_named {
-            true => Self::requested(number, pool).to_string(),
-            false => String::new(),
+        let show = |&(pool, is_named): &(u8, bool)| {
+            if is_named {
+                Self::requested(number, pool).to_string()
+            } else {
+                String::new()
+            }
         };
         let mut ips: Vec<_> = self.pools.iter().map(show).collect();
         if names.is_empty() {
@@ -185,9 +188,10 @@ async fn await_state(harness: &Harness, namespace: &str, manifests: &Manifests) 
 
     let mut held = Held::new();
     for (number, manifest) in EGRESSES.into_iter().zip(&manifests.egresses) {
-        let (own, other) = match manifest.is_plural {
-            true => ("egressIPs", "egressIP"),
-            false => ("egressIP", "egressIPs"),
+        let (own, other) = if manifest.is_plural {
+            ("egressIPs", "egressIP")
+        } else {
+            ("egressIP", "egressIPs")
         };
         let list_ips = |egress: &Value| -> Vec<IpAddr> {
             let field = &egress["spec"][own];
