@@ -295,17 +295,6 @@ spec:
         description: Egress sets the source IP (SNAT) of traffic that leaves the cluster from the selected Pods.
         properties:
           spec:
-            oneOf:
-            - anyOf:
-              - required:
-                - egressIP
-              - required:
-                - externalIPPool
-            - anyOf:
-              - required:
-                - egressIPs
-              - required:
-                - externalIPPools
             properties:
               appliedTo:
                 description: Selects the Pods whose outbound traffic is SNATed to the egress IP. An empty value ({}) selects no Pods.
@@ -411,6 +400,14 @@ spec:
             required:
             - appliedTo
             type: object
+            x-kubernetes-validations:
+            - message: set egressIP, externalIPPool, egressIPs or externalIPPools
+              rule: has(self.egressIP) || has(self.externalIPPool) || has(self.egressIPs) || has(self.externalIPPools)
+            - message: set externalIPPool or externalIPPools, but not both
+              rule: "!(has(self.externalIPPool) && has(self.externalIPPools))"
+            - message: use egressIP with externalIPPool, or egressIPs with externalIPPools
+              optionalOldSelf: true
+              rule: oldSelf.hasValue() || !((has(self.egressIP) && has(self.egressIPs)) || (has(self.egressIP) && has(self.externalIPPools)) || (has(self.egressIPs) && has(self.externalIPPool)))
           status:
             properties:
               conditions:

@@ -20,7 +20,7 @@ impl Cluster {
     /// Three workers, a default StorageClass, and no CRDs.
     fn new() -> Cluster {
         Cluster {
-            minor: "33",
+            minor: "36",
             lists: BTreeMap::new(),
         }
         .with("nodes", json!([node("a"), node("b"), node("c")]))
@@ -72,6 +72,18 @@ impl Cluster {
                 200,
                 json!({"groups": self.lists.get("groups").unwrap_or(&json!([]))}),
             ),
+            ["apis", "admissionregistration.k8s.io", "v1"] => {
+                let policies = json!({
+                    "name": "mutatingadmissionpolicies", "singularName": "mutatingadmissionpolicy",
+                    "kind": "MutatingAdmissionPolicy", "namespaced": false, "verbs": [],
+                });
+                let resources = Vec::from_iter((self.minor >= "36").then_some(policies));
+                (
+                    200,
+                    json!({"groupVersion": "admissionregistration.k8s.io/v1", "resources": resources}),
+                )
+            }
+            ["apis", "admissionregistration.k8s.io", _] => failure(404, Value::Null),
             // A group without CRDs has no handler, so its 404 is no Status.
             ["apis", "crd.antrea.io", ..] => (404, json!("404 page not found")),
             [.., "selfsubjectaccessreviews"] => {
@@ -501,7 +513,7 @@ fn only_the_gateway_requires_the_bgp_policy_crd() {
 }
 
 #[test]
-fn kubernetes_1_31_lacks_only_the_service_cidrs() {
+fn kubernetes_1_31_lacks_only_the_service_cidrs_and_the_gates_policy() {
     let cluster = Cluster {
         minor: "31",
         ..Cluster::new().with("servicecidrs", json!(404))
@@ -510,7 +522,12 @@ fn kubernetes_1_31_lacks_only_the_service_cidrs() {
     cluster.expect(
         "--egress-gateway",
         0,
-        &["warning ServiceCIDRs", "HOLDFAST_EGRESS_EXCEPT"],
+        &[
+            "warning ServiceCIDRs",
+            "HOLDFAST_EGRESS_EXCEPT",
+            "warning readiness gate",
+            "readinessGates",
+        ],
     );
     Cluster {
         minor: "30",

@@ -133,6 +133,14 @@ spec:
                     format: int64
                     type: integer
                 type: object
+              ips:
+                description: Every IP that the Pods use or will use, as ranges (first-last) or single addresses. During a rollout, these are the old IPs and the new ones.
+                items:
+                  type: string
+                type: array
+              ipsTruncated:
+                description: True if ips has only the first 10,000 ranges.
+                type: boolean
               phase:
                 description: "Pending: no address is reserved yet. Partial: some addresses are reserved. Granted: all addresses are reserved. Releasing: no address is needed any more, but some are still held."
                 type: string
