@@ -17,6 +17,9 @@ A test checks that Helm and kustomize render the same objects.
 {{- range $key := list "options" "pod" "updateStrategy" }}{{ $_ := set $values.agent $key (default (dict) (get $values.agent $key)) }}{{ end }}
 {{- /* The gateway alone brings its own agents, which leave the CNI as it is. */ -}}
 {{- if and $values.agent.egressGateway (not $values.agent.enabled) }}
+  {{- if $values.agent.manageNetworks }}
+    {{- fail "agent.manageNetworks needs agents with IPAM: set agent.enabled=true,agent.ipam=true" }}
+  {{- end }}
   {{- $_ := set (set $values.agent "enabled" true) "ipam" false }}
 {{- end }}
 {{- /* `storage` may be a plain size. With --reuse-values, values added since the installed release are missing. */ -}}

@@ -26,20 +26,35 @@ async fn list(
     }
 }
 
-/// A warning if no admission policy can give Pods the readiness gate.
-async fn check_readiness_gate(client: &Client) -> Option<Check> {
+/// A warning if no admission policy gives Pods the readiness gate. A planned install brings one.
+async fn check_readiness_gate(client: &Client, is_planned: bool) -> Option<Check> {
     const SUBJECT: &str = "readiness gate";
+    const GROUP: &str = "admissionregistration.k8s.io";
+    const KIND: &str = "MutatingAdmissionPolicy";
 
     for version in ["v1", "v1beta1", "v1alpha1"] {
-        let group = format!("admissionregistration.k8s.io/{version}");
+        let group = format!("{GROUP}/{version}");
         let served = match with_timeout(client.list_api_group_resources(&group)).await {
             Ok(served) => served.resources,
             Err(error) if error.status_code() == Some(404) => continue,
             Err(error) => return Some(Check::unknown(SUBJECT, &error.to_string())),
         };
-        if served.iter().any(|it| it.kind == "MutatingAdmissionPolicy") {
-            return None;
+        if served.iter().all(|it| it.kind != KIND) {
+            continue;
         }
+
+        let policies = list(client, GROUP, version, KIND).await.ok()?;
+        let exists = policies
+            .iter()
+            .any(|it| it.name_any() == "readiness-gate.holdfast.dev");
+        return (!exists && !is_planned).then(|| {
+            let found = "a StatefulSet with floating IPs lacks it, and no policy adds it";
+            let todo = format!(
+                "set the chart's agent.egressGateway=true,agent.readinessGate.enabled=true,\
+                 agent.readinessGate.apiVersion={version}, or add the kustomize component readiness-gate"
+            );
+            Check::new(Finding::failed(SUBJECT, found, todo), false)
+        });
     }
 
     let found = "Pods with a floating IP do not get it by themselves, because the API server serves no \
@@ -57,8 +72,11 @@ pub async fn check(client: &Client, plan: &Plan) -> Vec<Check> {
     sets.retain(|set| list_pool_names(set).next().is_some());
 
     let mut checks = Vec::new();
-    if (plan.egress_gateway && !plan.egress_cilium) || !sets.iter().all(has_readiness_gate) {
-        checks.extend(check_readiness_gate(client).await);
+    let has_gateway = plan.egress_gateway && !plan.egress_cilium;
+    let are_all_gated = sets.iter().all(has_readiness_gate);
+    if has_gateway || !are_all_gated {
+        let is_planned = are_all_gated || (has_gateway && plan.installs_crds);
+        checks.extend(check_readiness_gate(client, is_planned).await);
     }
     if !sets.is_empty() {
         checks.extend(check_sets(client, plan, &sets).await);

@@ -1,7 +1,10 @@
-//! A waiting pool has the ranges that its spec adds, so that its holders can move to them (R3.39,
-//! R3.40).
+//! A waiting pool has the ranges that its spec adds, and gives up those that it has left to
+//! another pool, so that its holders can move to either (R3.39 to R3.41).
+
+use std::collections::BTreeSet;
 
 use super::Ledger;
+use super::pools::intersect_ranges;
 use crate::{PoolId, Range, pool_spec, rules};
 
 impl Ledger {
@@ -26,8 +29,7 @@ impl Ledger {
     /// The first waiting pool that can add a range, with its wanted ranges: R3.40.
     pub(super) fn find_growing_pool(&self) -> Option<(PoolId, Vec<Range>)> {
         self.waiters().pools().find_map(|(_, pool)| {
-            let row = self.tables().pools().get(pool)?;
-            let wanted = pool_spec::usable_in(self.mode(), &row.wanted).ok()?;
+            let wanted = self.list_wanted_ranges(pool)?;
             self.plan_growth(pool, &wanted)?;
             Some((pool.clone(), wanted))
         })
@@ -38,6 +40,47 @@ impl Ledger {
         let row = self.tables().pools()[pool].clone();
         self.record_pool(&row.source, &row.wanted, row.ranges, row.waiting);
         self.activate_ranges_or_wait(pool, wanted);
+    }
+
+    /// The first waiting pool that can give up a range for another one, with the ranges that it
+    /// keeps: R3.41.
+    pub(super) fn find_yielding_pool(&self) -> Option<(PoolId, Vec<Range>)> {
+        if !rules::grows_waiting_pools(self.now.rules) {
+            return None;
+        }
+
+        self.waiters().pools().find_map(|(_, pool)| {
+            let wanted = self.list_wanted_ranges(pool)?;
+            wanted.into_iter().find_map(|range| {
+                let others: BTreeSet<_> = self.spaces().pools_overlapping(range).collect();
+                let mut others = others.into_iter().filter(|other| *other != pool);
+                others.find_map(|other| Some((other.clone(), self.plan_yield(other, range)?)))
+            })
+        })
+    }
+
+    /// What a pool keeps without a range, if it neither wants nor uses that.
+    fn plan_yield(&self, pool: &PoolId, range: Range) -> Option<Vec<Range>> {
+        let row = self.tables().pools().get(pool)?;
+        row.waiting.as_ref()?;
+
+        let given_up = intersect_ranges(&row.ranges, &[range]);
+        let is_needed = !intersect_ranges(&given_up, &self.list_wanted_ranges(pool)?).is_empty()
+            || self.is_any_held(pool, &given_up);
+        let kept: Vec<Range> = row.ranges.iter().flat_map(|it| it.without(range)).collect();
+        (!is_needed && !kept.is_empty()).then_some(kept)
+    }
+
+    /// Leaves a waiting pool only these ranges: R3.41.
+    pub(super) fn shrink_pool(&mut self, pool: &PoolId, kept: &[Range]) {
+        let row = self.tables().pools()[pool].clone();
+        self.record_pool(&row.source, &row.wanted, row.ranges, row.waiting);
+        self.set_ranges(pool, kept, row.wanted.cool_down);
+    }
+
+    fn list_wanted_ranges(&self, pool: &PoolId) -> Option<Vec<Range>> {
+        let row = self.tables().pools().get(pool)?;
+        pool_spec::usable_in(self.mode(), &row.wanted).ok()
     }
 }
 

@@ -111,7 +111,7 @@ impl Ledger {
 
     /// Replaces a pool's effective ranges: R3.15 to R3.18. Addresses held outside them get
     /// `cool_down` on release. Returns whether there are any.
-    fn set_ranges(&mut self, pool: &PoolId, ranges: &[Range], cool_down: u64) -> bool {
+    pub(super) fn set_ranges(&mut self, pool: &PoolId, ranges: &[Range], cool_down: u64) -> bool {
         let Some(row) = self
             .tables()
             .pools()
@@ -377,7 +377,7 @@ impl Ledger {
     }
 
     /// Whether the pool has any held address in these ranges.
-    fn is_any_held(&self, pool: &PoolId, ranges: &[Range]) -> bool {
+    pub(super) fn is_any_held(&self, pool: &PoolId, ranges: &[Range]) -> bool {
         ranges.iter().any(|range| {
             let mut inside = self.tables().grants().range(range.first()..=range.last());
             inside.any(|(_, grant)| grant.pool == *pool)

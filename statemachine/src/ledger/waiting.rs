@@ -22,6 +22,10 @@ impl Ledger {
                     self.grow_pool(&pool, wanted);
                     return true;
                 }
+                if let Some((pool, kept)) = self.find_yielding_pool() {
+                    self.shrink_pool(&pool, &kept);
+                    return true;
+                }
                 self.state.waiters_mut().watch_pools(kept_by);
             }
             together = found;
@@ -164,6 +168,7 @@ impl Ledger {
                 && (self.waiters().all().any(waits)
                     || self.find_inheritance().is_some()
                     || self.find_growing_pool().is_some()
+                    || self.find_yielding_pool().is_some()
                     || !self.evaluate_waiting_pools().0.is_empty()))
     }
 
@@ -195,7 +200,8 @@ impl Ledger {
         );
         unmet.extend(
             self.find_growing_pool()
-                .map(|(pool, _)| format!("{pool} can add a range")),
+                .or_else(|| self.find_yielding_pool())
+                .map(|(pool, _)| format!("{pool} can add or give up a range")),
         );
         unmet
     }

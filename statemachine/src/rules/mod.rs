@@ -49,7 +49,8 @@ pub(crate) fn remembers_all_uses(in_force: Rules) -> bool {
     in_force >= 7
 }
 
-/// From cluster version 7 on, a waiting pool has the ranges that its spec adds: R3.39.
+/// From cluster version 7 on, a waiting pool has the ranges that its spec adds, and yields those
+/// that it has left: R3.39 to R3.41.
 pub(crate) fn grows_waiting_pools(in_force: Rules) -> bool {
     in_force >= 7
 }

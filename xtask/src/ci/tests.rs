@@ -164,7 +164,7 @@ fn a_file_affects_the_tiers_that_use_it() {
         ("docs/operations/upgrade.md", "apiserver upgrade"),
         ("docs/egress-gateway.md", "kubelet"),
         ("docs/multi-tenancy.md", "kubelet"),
-        ("README.md", "apiserver kubelet"),
+        ("README.md", "apiserver addons kubelet"),
         ("CHANGELOG.md", ""),
         ("docs/operations/runbooks.md", ""),
         ("docs/install.md", "kubelet"),

@@ -143,8 +143,7 @@ mod tests {
             fields(&pool, "/ipAddresses/items/properties/owner/properties"),
             "name pod statefulSet"
         );
-        let of_reservation =
-            "addresses blockCount blocks conditions headroom holdfast phase replicas retained";
+        let of_reservation = "addresses blockCount blocks conditions headroom holdfast ips ipsTruncated phase replicas retained";
         assert_eq!(fields(&reservation, ""), of_reservation);
         assert_eq!(
             fields(&reservation, "/blocks/items/properties"),

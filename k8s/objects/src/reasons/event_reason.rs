@@ -42,7 +42,7 @@ pub enum EventReason {
     NoLongerWaiting,
     /// The import on the first start skipped an allocation.
     NotAdopted,
-    /// A pool's new ranges cannot be applied yet.
+    /// The edit of a pool's ranges is not complete.
     NotInForce,
     /// An egress IP was assigned to a Node.
     Placed,

@@ -11,7 +11,7 @@ conditions:
     object: pools
     status: "False"
     reason: a [waiting reason](#waiting-reasons)
-    meaning: The new ranges cannot be applied yet. The previous ones stay in effect.
+    meaning: The edit of the ranges is not complete. The previous ones stay in effect, beside added ones that overlap no other pool.
     remedy: See the reason.
   - condition: Ready
     object: pools
@@ -530,7 +530,7 @@ events:
   - reason: NotInForce
     type: Warning
     object: pools
-    meaning: The new ranges cannot be applied yet.
+    meaning: The edit of the ranges is not complete.
     remedy: See the `Ready` condition.
   - reason: InForce
     type: Normal

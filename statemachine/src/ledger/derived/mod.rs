@@ -180,6 +180,14 @@ impl Derived {
         if let Some(pool) = before {
             self.spaces.release(pool, address);
             self.waiters.freed(pool, address);
+
+            // Another waiting pool may want the range in which this was the last address: R3.41.
+            let space = self.spaces.free_space(pool);
+            if self.waiters.pools().nth(1).is_some()
+                && space.is_some_and(|it| it.is_leaving(address))
+            {
+                self.waiters.on_pools_changed();
+            }
         }
 
         let Some(pool) = now else { return };

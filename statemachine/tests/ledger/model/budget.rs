@@ -132,6 +132,12 @@ impl Model {
         if waiters.into_iter().any(grows) {
             return true;
         }
+        let waiters = self.waiters();
+        let gets_room =
+            |(_, object, _)| matches!(object, ObjectId::Pool(id) if self.make_room_for(&id));
+        if waiters.into_iter().any(gets_room) {
+            return true;
+        }
         !self.adopting()
             && self
                 .waiters()

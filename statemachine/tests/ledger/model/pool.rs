@@ -198,6 +198,29 @@ impl Model {
         grows
     }
 
+    /// Lets another waiting pool give up a range that this one wants, if no pool can take effect:
+    /// R3.41.
+    pub(super) fn make_room_for(&mut self, id: &PoolId) -> bool {
+        if self.clock.rules < 7 || self.adopting() || !self.pools_that_can_be_met().is_empty() {
+            return false;
+        }
+
+        for range in self.wanted_ranges(id) {
+            for (other, row) in self.pools.clone() {
+                let kept = without(&row.ranges, &[range]);
+                let gone = without(&row.ranges, &kept);
+                let is_held = self.grants.keys().any(|it| contains(&gone, *it));
+                let is_left = without(&gone, &self.wanted_ranges(&other)) == gone;
+                if other != *id && is_left && !is_held && !gone.is_empty() && !kept.is_empty() {
+                    self.emit(Event::Put(ObjectId::Pool(other.clone())));
+                    self.set_ranges(&other, &kept, 0);
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
     pub(super) fn wanted_ranges(&self, id: &PoolId) -> Vec<Range> {
         usable(self.mode(), &self.pools[id].wanted).expect("checked when it was put")
     }

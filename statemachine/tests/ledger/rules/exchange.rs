@@ -20,6 +20,7 @@ on_both!(
     addresses_that_leave_are_given_by_name,
     a_reservation_moves_into_the_range_that_its_pool_adds,
     an_added_range_waits_only_for_its_own_overlap,
+    a_pool_that_is_split_yields_what_nobody_holds,
 );
 
 const A: &str = "10.0.0.10-10.0.0.14";
@@ -284,5 +285,26 @@ fn an_added_range_waits_only_for_its_own_overlap<M: Machine>() {
     assert_eq!(
         in_force(&fixture, ip_pool("a")),
         (format!("{B} 10.0.0.10-10.0.0.17"), Some("RangeStillHeld"))
+    );
+}
+
+/// R3.41
+fn a_pool_that_is_split_yields_what_nobody_holds<M: Machine>() {
+    let mut fixture = Fixture::<M>::new();
+    fixture.act(raise_rules(7));
+    fixture.pool(of("a", &["10.0.0.10-10.0.0.34"]));
+    fixture.hold("a", &["10.0.0.10", "10.0.0.22"]);
+
+    fixture.entry(vec![put("a", C), put("b", B)]);
+    assert_eq!(in_force(&fixture, ip_pool("b")).1, Some("PoolOverlap"));
+
+    fixture.release("10.0.0.22");
+    assert_eq!(in_force(&fixture, ip_pool("b")), (B.into(), None));
+    assert_eq!(
+        in_force(&fixture, ip_pool("a")),
+        (
+            "10.0.0.10-10.0.0.19 10.0.0.25-10.0.0.34".into(),
+            Some("RangeStillHeld")
+        )
     );
 }

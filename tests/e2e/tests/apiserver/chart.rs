@@ -708,6 +708,8 @@ fn an_annotation_is_enough_for_the_readiness_gate() {
                 false,
             ),
             ("StrimziPodSet", LABELS, "", true),
+            ("DaemonSet", "", "", true),
+            ("DaemonSet", "holdfast.dev/when-deleted: 1h", "", false),
             ("ReplicaSet", "", "", true),
             ("ReplicaSet", "holdfast.dev/identity: a", "", true),
             ("ReplicaSet", IDENTITY, "", false),

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use holdfast_e2e::fake_kubelet::Kubelet;
-use holdfast_e2e::harness::{Harness, Kind, egress, external_pool, node, pool, range, set};
+use holdfast_e2e::harness::{Harness, Kind, egress, external_pool, node, range, set};
 use holdfast_e2e::manual::Page;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 const STEPS: usize = 25;
 const POOLS: [u8; 3] = [0, 1, 2];
 const EGRESSES: [u8; 3] = [0, 1, 2];
-/// The IPPool, which has this number among the pools.
+/// The pool of the floating IPs, which has this number among the pools.
 const PODS: u8 = 3;
 
 /// Pool `N` has `10.N.0.10` to `.19`, which stay, and one of the ranges `10.N.R.10` to `.19`.
@@ -118,15 +118,15 @@ impl Manifests {
     }
 
     fn list_objects(&self, namespace: &str) -> Vec<Value> {
-        let mut db = set(namespace, "db", 2, "pods");
-        db["spec"]["template"]["metadata"]["annotations"]["ipam.antrea.io/pod-ips"] = self
-            .list_fixed_ips()
-            .map(|it| it.to_string())
-            .join(",")
-            .into();
+        let mut db = set(namespace, "db", 2, "");
+        db["spec"]["template"]["metadata"]["annotations"] = json!({
+            "holdfast.dev/floating-ip-pools": "pods",
+            "ipam.antrea.io/pod-ips": self.list_fixed_ips().map(|it| it.to_string()).join(","),
+        });
 
-        let pods = pool("pods", &self.list_ranges(PODS), "10.3.0.1", 16);
-        let mut objects = vec![(Kind::StatefulSet, db), (Kind::IpPool, pods)];
+        let mut pods = external_pool("pods", &self.list_ranges(PODS));
+        pods["metadata"]["annotations"] = json!({"holdfast.dev/floating": "true"});
+        let mut objects = vec![(Kind::StatefulSet, db), (Kind::ExternalIpPool, pods)];
         for number in POOLS {
             let external = external_pool(&format!("p{number}"), &self.list_ranges(number));
             objects.push((Kind::ExternalIpPool, external));
@@ -174,7 +174,8 @@ async fn await_state(harness: &Harness, namespace: &str, manifests: &Manifests) 
 
     let is_ready = |it: Option<&Value>| it.is_some_and(|it| is_current(it, "Ready"));
     harness.seen().await;
-    api.until(Kind::IpPool, "", "pods", "Ready", is_ready).await;
+    api.until(Kind::ExternalIpPool, "", "pods", "Ready", is_ready)
+        .await;
     for pool in POOLS {
         api.until(
             Kind::ExternalIpPool,
@@ -230,7 +231,7 @@ async fn run_edits(apply: &str) {
     let mut random = StdRng::seed_from_u64(holdfast_test_support::seed());
     let harness = Harness::start().await;
     let namespace = harness.namespace("edits").await;
-    harness.api.create(Kind::Node, &node("node1")).await;
+    harness.api.create(Kind::Node, &node("node")).await;
     let _kubelet = Kubelet::start(harness.control_plane().client().await, &namespace);
 
     let mut manifests = Manifests {

@@ -25,16 +25,17 @@ spec:
         !object.spec.?readinessGates.orValue([]).exists(gate, gate.conditionType == 'holdfast.dev/floating-ip')
     - name: has-not-opted-out
       expression: object.metadata.?annotations[?'holdfast.dev/readiness-gate'].orValue('') != 'false'
-    # These owners start a Pod's successor first, and stop the Pod when that is ready. If both want one IP, the gate
+    # These owners may start a Pod's successor first, and stop the Pod when that is ready. If both want one IP, the gate
     # would keep them waiting for each other. The owner's strategy cannot be read here.
     - name: does-not-wait-for-its-predecessor
       expression: >-
         object.metadata.?annotations[?'holdfast.dev/readiness-gate'].orValue('') == 'true'
-        || !object.metadata.?ownerReferences.orValue([]).exists(owner, owner.kind in ['ReplicaSet', 'ReplicationController', 'CloneSet'])
-        || !object.metadata.?annotations.orValue({}).exists(key,
+        || !object.metadata.?ownerReferences.orValue([]).exists(owner,
+        owner.kind in ['ReplicaSet', 'ReplicationController', 'CloneSet', 'DaemonSet']
+        && object.metadata.?annotations.orValue({}).exists(key,
         key == 'ipam.antrea.io/pod-ips'
-        || (key in ['holdfast.dev/identity', 'holdfast.dev/identity-labels']
-        && object.metadata.annotations[?'holdfast.dev/when-deleted'].orValue('release').trim() != 'release'))
+        || ((owner.kind == 'DaemonSet' || key in ['holdfast.dev/identity', 'holdfast.dev/identity-labels'])
+        && object.metadata.annotations[?'holdfast.dev/when-deleted'].orValue('release').trim() != 'release')))
   mutations:
     - patchType: JSONPatch
       jsonPatch:
