@@ -24,6 +24,7 @@ on_both!(
     a_renamed_pool_inherits_once_it_admits_the_namespace,
     the_older_pod_of_an_identity_keeps_its_floating_ip,
     a_freed_floating_ip_stays_in_its_namespace,
+    a_quarantined_ip_outside_the_pool_is_waited_for,
     a_quarantine_and_a_cool_down_follow_each_other
 );
 
@@ -400,4 +401,23 @@ fn a_quarantine_and_a_cool_down_follow_each_other<M: Machine>() {
     assert_eq!(describe(&fixture), Some((QUARANTINE_PERIOD, true)));
     fixture.after(QUARANTINE_PERIOD);
     assert_eq!(describe(&fixture), Some((600_000, false)));
+}
+
+/// R29.23
+fn a_quarantined_ip_outside_the_pool_is_waited_for<M: Machine>() {
+    let mut fixture = fixture::<M>(true);
+    fixture.act(raise_rules(7));
+    let fixed = |address| ReserveSpec {
+        fixed: vec![ip(address)],
+        ..spec(1, &["x"])
+    };
+    fixture.reserve(SET, fixed("1.1.1.1"));
+    fixture.act(put_floating_pool("1.1.2.1-1.1.2.9", true));
+    fixture.reserve(SET, fixed("1.1.2.1"));
+
+    let back = fixture.reserve(SET, fixed("1.1.1.1"));
+    assert_eq!(back.waiting[0].code(), "AddressOutside");
+
+    fixture.act(put_floating_pool("1.1.1.1-1.1.1.9", true));
+    assert_eq!(fixture.addresses(SET), ["0 1.1.1.1"]);
 }
