@@ -8,12 +8,15 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::error::ArchiveError;
-use super::folder::Folder;
+use super::folder::{Folder, Versions};
 use super::location::Location;
 use super::progress::Progress;
 
 /// The interval between two syncs. With log archiving, a disaster loses about this much of the log.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+/// The archive is listed this often, or once in its period if that is shorter. Nothing else would
+/// show that a quiet cluster has lost its objects or its credentials.
+const LIST_INTERVAL: Duration = Duration::from_mins(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// A requested snapshot that has not appeared after this long is requested again.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(30);
@@ -38,6 +41,10 @@ pub struct Archiver {
     progress: Arc<Progress>,
     /// When the pending snapshot was requested.
     snapshot_requested_at: Option<Instant>,
+    /// The archive's objects as this leader last knew them.
+    versions: Versions,
+    /// The archive needs a snapshot with this entry, because an earlier object may be damaged.
+    repair_index: Option<u64>,
 }
 
 impl Archiver {
@@ -50,6 +57,8 @@ impl Archiver {
                 options,
                 progress: progress.clone(),
                 snapshot_requested_at: None,
+                versions: Versions::new(),
+                repair_index: None,
             }
             .run(),
         );
@@ -59,7 +68,7 @@ impl Archiver {
     async fn run(mut self) {
         let mut leads = self.node.leadership();
         while leads.wait_for(Option::is_some).await.is_ok() {
-            let pause = if let Err(error) = self.sync_during_term().await {
+            let pause = if let Err(error) = self.list_and_sync().await {
                 warn!(%error, will_retry = true, "the archive is behind; retrying");
                 self.progress.record_failure();
                 RETRY_INTERVAL
@@ -70,17 +79,35 @@ impl Archiver {
         }
     }
 
-    /// Lists the archive first, because other leaders have written to it.
-    async fn sync_during_term(&mut self) -> Result<(), ArchiveError> {
+    /// Lists the archive, and keeps it up to date until the next list is due or the term ends.
+    async fn list_and_sync(&mut self) -> Result<(), ArchiveError> {
         let (Some(term), Some(group)) = (self.node.leads_now(), self.node.cluster()) else {
             return Ok(());
         };
         let mut folder = Folder::open(&self.options.location, &group.to_string()).await?;
-        while self.node.leads_now() == Some(term) {
-            self.sync_once(&mut folder).await?;
-            sleep(SYNC_INTERVAL).await;
+        let listed_at = Instant::now();
+
+        if let Some(object) = folder.find_changed_object(&self.versions) {
+            warn!(%object, "an archived object has changed; archiving a new snapshot");
+            self.progress.record_failure();
+            self.repair_index = self.node.status().await.applied;
         }
-        Ok(())
+
+        let synced = async {
+            loop {
+                self.sync_once(&mut folder).await?;
+                if listed_at.elapsed() >= LIST_INTERVAL.min(self.options.period) {
+                    return Ok(());
+                }
+                sleep(SYNC_INTERVAL).await;
+                if self.node.leads_now() != Some(term) {
+                    return Ok(());
+                }
+            }
+        }
+        .await;
+        self.versions = folder.versions;
+        synced
     }
 
     async fn sync_once(&mut self, folder: &mut Folder) -> Result<(), ArchiveError> {
@@ -90,7 +117,7 @@ impl Archiver {
             .snapshots
             .last_key_value()
             .map(|(index, at)| (*index, *at));
-        let is_up_to_date = match newest {
+        let is_up_to_date = match newest.filter(|_| self.repair_index.is_none()) {
             Some((index, at)) => {
                 let is_fresh =
                     index >= applied || at.elapsed().unwrap_or_default() < self.options.period;
@@ -114,7 +141,8 @@ impl Archiver {
                 self.progress.record_failure();
             }
         }
-        if status.snapshot > newest.map(|(index, _)| index) {
+        let is_repair = self.repair_index.is_some() && status.snapshot >= self.repair_index;
+        if is_repair || status.snapshot > newest.map(|(index, _)| index) {
             self.archive_snapshot(folder, newest.map(|(index, _)| index))
                 .await?;
         }
@@ -164,6 +192,7 @@ impl Archiver {
         }
         folder.put_snapshot(index, &file).await?;
         self.snapshot_requested_at = None;
+        self.repair_index.take_if(|needed| index >= *needed);
         info!(index, bytes, "archived a snapshot");
         Ok(())
     }

@@ -4,7 +4,9 @@
 //! harmless if a previous leader writes concurrently with its successor.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -14,6 +16,7 @@ use object_store::buffered::BufWriter;
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use tokio::io::AsyncWriteExt;
+use tracing::warn;
 
 use super::error::ArchiveError;
 use super::location::Location;
@@ -21,10 +24,16 @@ use super::location::Location;
 /// The number of snapshot parts that are uploaded concurrently. Each takes 10 MiB of memory.
 const UPLOAD_CONCURRENCY: usize = 2;
 
+/// The size of each object, and its entity tag once it was listed.
+pub(super) type Versions = BTreeMap<ObjectPath, (u64, Option<String>)>;
+
 /// The archived objects of one Raft cluster: those that were listed, and those written since.
 pub struct Folder {
     store: Arc<dyn ObjectStore>,
     group: String,
+    /// Where its objects are, if they are files.
+    directory: Option<PathBuf>,
+    pub(super) versions: Versions,
     /// When each snapshot was archived, by its last index.
     pub snapshots: BTreeMap<u64, SystemTime>,
     /// The first and the last index of each segment of the log.
@@ -37,6 +46,7 @@ impl Folder {
         let store = location.open()?;
         let mut snapshots = BTreeMap::new();
         let mut segments = BTreeSet::new();
+        let mut versions = Versions::new();
         let mut objects = store.list(Some(&ObjectPath::from(group)));
         while let Some(object) = objects.try_next().await? {
             let name = object.location.filename().unwrap_or_default();
@@ -52,13 +62,58 @@ impl Folder {
             {
                 segments.insert((first, last));
             }
+            versions.insert(object.location, (object.size, object.e_tag));
         }
+
+        let directory = match location {
+            Location::Directory(path) => Some(path.join(group)),
+            Location::Bucket(..) => None,
+        };
         Ok(Folder {
             store,
             group: group.to_owned(),
+            directory,
+            versions,
             snapshots,
             segments,
         })
+    }
+
+    /// An object that a restore would read, and that is no longer as it was.
+    pub(super) fn find_changed_object(&self, before: &Versions) -> Option<ObjectPath> {
+        let (newest, _) = self.snapshots.last_key_value()?;
+        let segments = self.segments.iter().filter(|(_, last)| last > newest);
+        let mut needed = segments
+            .map(|range| self.segment_path(*range))
+            .chain([self.snapshot_path(*newest)]);
+
+        needed.find(|path| {
+            let both = before.get(path).zip(self.versions.get(path));
+            both.is_some_and(|(then, now)| then.0 != now.0 || (then.1.is_some() && then.1 != now.1))
+        })
+    }
+
+    /// Closes a directory to other users, because the ledger has the witnesses' key.
+    pub(super) async fn make_private(&self) -> Result<(), ArchiveError> {
+        let Some(directory) = &self.directory else {
+            return Ok(());
+        };
+
+        let mut builder = tokio::fs::DirBuilder::new();
+        if let Err(error) = builder.mode(0o700).create(directory).await
+            && !directory.is_dir()
+        {
+            return Err(error.into());
+        }
+        restrict_access(directory, 0o700).await;
+        Ok(())
+    }
+
+    async fn record_upload(&mut self, path: ObjectPath, size: u64) {
+        if let Some((directory, name)) = self.directory.as_ref().zip(path.filename()) {
+            restrict_access(&directory.join(name), 0o600).await;
+        }
+        self.versions.insert(path, (size, None));
     }
 
     /// The last index of the archived log that follows `from` without a gap.
@@ -106,20 +161,27 @@ impl Folder {
         index: u64,
         from: &Path,
     ) -> Result<(), ArchiveError> {
+        self.make_private().await?;
         let mut file = tokio::fs::File::open(from).await?;
         let object = BufWriter::new(self.store.clone(), self.snapshot_path(index));
         let mut object = object.with_max_concurrency(UPLOAD_CONCURRENCY);
-        tokio::io::copy(&mut file, &mut object).await?;
+        let size = tokio::io::copy(&mut file, &mut object).await?;
         object.shutdown().await?;
+
+        self.record_upload(self.snapshot_path(index), size).await;
         self.snapshots.insert(index, SystemTime::now());
         Ok(())
     }
 
     pub(super) async fn put_segment(&mut self, segment: Segment) -> Result<(), ArchiveError> {
+        self.make_private().await?;
         let range = (segment.first, segment.last);
+        let size = segment.bytes.len() as u64;
         self.store
             .put(&self.segment_path(range), PutPayload::from(segment.bytes))
             .await?;
+
+        self.record_upload(self.segment_path(range), size).await;
         self.segments.insert(range);
         Ok(())
     }
@@ -165,5 +227,15 @@ impl Folder {
 
     fn segment_path(&self, (first, last): (u64, u64)) -> ObjectPath {
         format!("{}/{first:020}-{last:020}.log", self.group).into()
+    }
+}
+
+/// A share that has no modes, or another owner, is still better than no archive.
+async fn restrict_access(path: &Path, mode: u32) {
+    let is_open = |it: std::fs::Metadata| it.permissions().mode() & 0o077 != 0;
+    if tokio::fs::metadata(path).await.is_ok_and(is_open)
+        && let Err(error) = tokio::fs::set_permissions(path, Permissions::from_mode(mode)).await
+    {
+        warn!(path = %path.display(), %error, "cannot close the archive to other users");
     }
 }

@@ -1,6 +1,7 @@
 //! Restores a Raft cluster from its archive after all disks are lost.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -241,4 +242,48 @@ async fn a_group_is_restored_from_s3() {
             .to_vec(),
     };
     archive.outlives_a_group_of(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_archive_of_a_quiet_cluster_is_private_and_repairs_itself() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let location = root.path().to_str().expect("text");
+    let options = [
+        "--archive",
+        location,
+        "--archive-log",
+        "--archive-period=2s",
+    ];
+    let mut group = FaultCluster::new(1, &options);
+    group.form().await;
+    let request = propose([put_pool("pods", "10.0.0.0/24"), grant("vm", "pods", None)]);
+    let client = group.client();
+    let index = client
+        .propose_repeatedly(request)
+        .await
+        .expect("it runs")
+        .index;
+    until_archived(root.path(), ".snapshot", index).await;
+
+    let damages: [fn(&Path) -> std::io::Result<()>; 3] = [
+        |snapshot| fs::write(snapshot, &fs::read(snapshot)?[..100]),
+        |snapshot| fs::remove_file(snapshot),
+        |snapshot| fs::remove_dir_all(snapshot.parent().expect("the cluster's folder")),
+    ];
+    for damage in damages {
+        let (_, snapshot) = archived(root.path(), ".snapshot")
+            .pop()
+            .expect("there is one");
+        let whole = fs::read(&snapshot).expect("reads");
+        damage(&snapshot).expect("it is damaged");
+
+        let read_mode = |path: &Path| Some(path.metadata().ok()?.mode() & 0o777);
+        eventually("a private snapshot is back", async || {
+            let (last, newest) = archived(root.path(), ".snapshot").pop()?;
+            let modes = [read_mode(&newest)?, read_mode(newest.parent()?)?];
+            let is_whole = fs::read(newest).ok()?.len() >= whole.len();
+            (last >= index && is_whole && modes == [0o600, 0o700]).then_some(())
+        })
+        .await;
+    }
 }
