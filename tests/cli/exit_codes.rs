@@ -78,6 +78,15 @@ fn wrong_use_exits_with_2() {
 }
 
 #[test]
+fn dev_listens_beyond_loopback_only_with_plaintext() {
+    let listen = "--listen=127.0.0.1:1,192.0.2.1:2,127.0.0.1:3";
+    let ran = holdfast(&["dev", "--example", "--once", listen]).expect(2);
+    let why =
+        "192.0.2.1:2 is not a loopback address, and `dev` has no TLS, so it needs --plaintext";
+    assert!(ran.err.contains(why), "{ran:#?}");
+}
+
+#[test]
 fn unreachable_replicas_exit_with_3() {
     let nobody = free_addresses(2).join(",");
     for args in [

@@ -60,6 +60,9 @@ pub struct DevArgs {
     /// free ports]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     listen: Vec<HostPort>,
+    /// Allow --listen addresses other than loopback. Whoever reaches them is an administrator
+    #[arg(long)]
+    plaintext: bool,
     /// How egress IPs are assigned to Nodes; see `settings set`
     #[arg(long, value_parser = commands::POLICIES)]
     policy: Option<String>,
@@ -129,7 +132,13 @@ pub async fn run(mut args: DevArgs) -> Result<(), Failure> {
         Some(_) => Some(Cluster::connect_if_lease_is_free().await?),
         None => None,
     };
-    let mut replicas = Replicas::start(args.data.as_deref(), &args.listen, bridge.as_ref()).await?;
+    let mut replicas = Replicas::start(
+        args.data.as_deref(),
+        &args.listen,
+        args.plaintext,
+        bridge.as_ref(),
+    )
+    .await?;
     let ended = {
         let addresses = replicas.addresses().to_vec();
         let client = Client::new(&addresses)?.with_timeout(CALL_TIMEOUT);

@@ -41,6 +41,7 @@ impl Replicas {
     pub async fn start(
         data: Option<&Path>,
         requested: &[HostPort],
+        is_plaintext_allowed: bool,
         kubernetes: Option<&Options>,
     ) -> Result<Replicas, Failure> {
         let (directory, root) = if let Some(data) = data {
@@ -52,7 +53,7 @@ impl Replicas {
             (Some(directory), root)
         };
 
-        let (listeners, addresses) = bind_listeners(&root, requested).await?;
+        let (listeners, addresses) = bind_listeners(&root, requested, is_plaintext_allowed).await?;
         let (stop, _) = watch::channel(false);
         let mut replicas = Replicas {
             nodes: Vec::new(),
@@ -159,9 +160,19 @@ impl Replicas {
 async fn bind_listeners(
     root: &Path,
     requested: &[HostPort],
+    is_plaintext_allowed: bool,
 ) -> Result<(Vec<TcpListener>, Vec<String>), Failure> {
     let file: PathBuf = root.join(ADDRESSES_FILE);
     let requested: Vec<&str> = requested.iter().map(HostPort::as_str).collect();
+    let check_loopback = |address: &str| {
+        if is_plaintext_allowed || address.parse().is_ok_and(|it: HostPort| it.is_loopback()) {
+            return Ok(());
+        }
+        Err(Failure::Usage(format!(
+            "--listen: {address} is not a loopback address, and `dev` has no TLS, so it needs --plaintext"
+        )))
+    };
+    requested.iter().copied().try_for_each(check_loopback)?;
 
     if let Ok(text) = std::fs::read_to_string(&file) {
         let addresses: Vec<String> = text.lines().map(str::to_owned).collect();
@@ -177,6 +188,7 @@ async fn bind_listeners(
                 root.display()
             ));
         }
+        addresses.iter().try_for_each(|it| check_loopback(it))?;
         let listeners = bind_all(&addresses).await.map_err(|(address, error)| {
             let why = format!(
                 "the replicas in {} must listen on {address} again: {error}",
