@@ -172,7 +172,7 @@ struct GatewayArgs {
     /// and exit
     #[arg(long)]
     cleanup: bool,
-    /// The interface for egress IPs that are not in any interface's subnet, and the trunk for the
+    /// The interface for egress IPs that are in its subnet or in no interface's, and the trunk for the
     /// VLANs of pools
     #[arg(
         long,

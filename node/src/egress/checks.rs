@@ -476,10 +476,7 @@ impl Plan<'_> {
         let is_second = defaults.map(|route| route.link != link).min() == Some(true);
         // The IP is added as a /32, so with 2 only a Node IP can put the asker into its subnet.
         let ignores_arp = match of_link(name, "arp_ignore").max(of_link("all", "arp_ignore")) {
-            Some(2) => self
-                .network
-                .find_lan_address(address)
-                .is_none_or(|own| own.link != link),
+            Some(2) => !self.network.is_on_lan_of(link, address),
             setting => setting == Some(8),
         };
 

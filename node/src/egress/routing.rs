@@ -306,11 +306,17 @@ pub fn choose_link(
         let best = vlan::find_links(network, id).min_by_key(|link| !is_on_subnet(*link));
         return best.ok_or(ExitError::VlanMissing { id });
     }
+
+    let named = options.interface.as_ref();
+    let named = named.and_then(|name| network.link_named(name));
+    if let Some(link) = named.filter(|link| network.is_on_lan_of(*link, address)) {
+        return Ok(link);
+    }
     match (network.find_lan_address(address), &options.interface) {
         (Some(near), _) => Ok(near.link),
-        (None, Some(name)) => network
-            .link_named(name)
-            .ok_or_else(|| ExitError::InterfaceMissing { name: name.clone() }),
+        (None, Some(name)) => {
+            named.ok_or_else(|| ExitError::InterfaceMissing { name: name.clone() })
+        }
         (None, None) => gateway
             .and_then(|gateway| network.route_to(gateway.addr()))
             .map(|route| route.link)

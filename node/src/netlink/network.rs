@@ -166,10 +166,10 @@ impl Network {
         ports.filter(|(index, port)| port.kind != "veth" || self.outward_veths.contains(index))
     }
 
-    /// The Node's address whose subnet contains `address`. A bridge with only containers or VMs,
-    /// such as `docker0`, is no LAN. Of several, it is the narrowest on a link with neighbours.
-    pub fn find_lan_address(&self, address: IpAddr) -> Option<&Address> {
-        let is_local_bridge = |link: u32| {
+    /// The Node's addresses whose subnets contain `address`. A bridge with only containers or VMs,
+    /// such as `docker0`, is no LAN.
+    fn list_lan_addresses(&self, address: IpAddr) -> impl Iterator<Item = &Address> {
+        let is_local_bridge = move |link: u32| {
             self.links
                 .get(&link)
                 .is_some_and(|device| device.kind == "bridge")
@@ -179,14 +179,32 @@ impl Network {
                     .iter()
                     .all(|route| route.link != link || route.gateway.is_none())
         };
-        let rank = |own: &&Address| {
-            let is_lan = self.links.get(&own.link).is_some_and(Link::has_neighbours);
-            Reverse((is_lan, own.network.prefix_len()))
-        };
 
         self.node_addresses()
-            .filter(|own| own.network.contains(&address) && !is_local_bridge(own.link))
-            .min_by_key(rank)
+            .filter(move |own| own.network.contains(&address) && !is_local_bridge(own.link))
+    }
+
+    /// Whether one of a link's subnets contains `address`.
+    pub fn is_on_lan_of(&self, link: u32, address: IpAddr) -> bool {
+        self.list_lan_addresses(address).any(|own| own.link == link)
+    }
+
+    /// The Node's address whose subnet contains `address`. Of several, it is on a link with
+    /// neighbours, then on the link that the kernel uses for `address`, and then the narrowest.
+    pub fn find_lan_address(&self, address: IpAddr) -> Option<&Address> {
+        let candidates: Vec<&Address> = self.list_lan_addresses(address).collect();
+        if let [] | [_] = candidates[..] {
+            return candidates.first().copied();
+        }
+
+        let routes = self.used_routes();
+        let routes = routes.filter(|route| route.destination.contains(&address));
+        let used = routes.min_by_key(|route| Reverse(route.destination.prefix_len()));
+        candidates.into_iter().min_by_key(|own| {
+            let is_lan = self.links.get(&own.link).is_some_and(Link::has_neighbours);
+            let is_used = used.is_some_and(|route| route.link == own.link);
+            Reverse((is_lan, is_used, own.network.prefix_len()))
+        })
     }
 
     /// The egress IPs that the agent has put on links.

@@ -236,6 +236,24 @@ fn only_a_local_pod_on_the_uplink_is_bridged() {
 }
 
 #[test]
+fn of_two_ports_on_a_lan_the_named_one_wins_and_then_the_kernels() {
+    let address = ip("172.20.0.77");
+    for (used, named, expected) in [(7, None, 7), (8, None, 8), (8, Some("spare"), 7)] {
+        let mut node = Node::routed();
+        node.link(7, "spare", "", &["172.20.0.21/16"]);
+        node.link(8, "fast", "", &["172.20.0.11/16"]);
+        for route in &mut node.network.main_routes {
+            route.is_backup |= route.destination == cidr("172.20.0.0/16") && route.link != used;
+        }
+        node.options.interface = named.map(str::to_owned);
+
+        let chosen =
+            crate::egress::routing::choose_link(&node.network, &node.options, address, None, None);
+        assert_eq!(chosen.ok(), Some(expected), "{used} {named:?}");
+    }
+}
+
+#[test]
 fn a_bridge_is_a_lan_only_with_an_outward_port() {
     for (kind, is_learnt, is_lan) in [
         ("", false, true),

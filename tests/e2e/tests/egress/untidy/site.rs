@@ -86,6 +86,7 @@ impl Site {
                 "ip link delete tun9",
             ),
         ];
+        add_spare_port(lab, node, random);
         for (script, undo) in foreign {
             if random.random() {
                 println!("  node{node}: {script}");
@@ -119,6 +120,20 @@ fn add_switch(lab: &mut Lab, name: &str, subnet: u8) {
          ip address add 172.{subnet}.0.1/24 dev {name}; ip address add fd{subnet}::1/64 dev {name} nodad"
     );
     lab.change(Router, &script, &format!("ip link delete {name}"));
+}
+
+/// Often gives a Node a further port with an address of the LAN, which the kernel does not use: it
+/// has no cable and a worse route, or is down.
+fn add_spare_port(lab: &mut Lab, node: u8, random: &mut StdRng) {
+    let setups = [
+        format!("ip address add 10.88.0.24{node}/16 dev spare0 metric 200; ip link set spare0 up"),
+        format!("ip address add 10.88.200.24{node}/24 dev spare0"),
+    ];
+    if let Some(setup) = setups.get(random.random_range(0..=setups.len())) {
+        println!("  node{node}: {setup}");
+        let script = format!("ip tuntap add spare0 mode tap; {setup}");
+        lab.change(Node(node), &script, "ip link delete spare0");
+    }
 }
 
 /// Connects a Node to a switch, with or without IPv6.
