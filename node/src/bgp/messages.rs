@@ -27,6 +27,7 @@ use netgauze_parse_utils::reader::SliceReader;
 use netgauze_parse_utils::traits::ParseFromWithOneInput;
 
 use super::error::Error;
+use super::extended_open;
 use super::peering::{HOLD_SECONDS_MIN, Peering};
 
 /// The field has 12 bits.
@@ -62,6 +63,10 @@ pub fn take_message(buffer: &mut Vec<u8>) -> Result<Option<Received>, Error> {
     // session.
     let received = if kind == BgpMessageType::Update as u8 {
         Received::Update
+    } else if kind == BgpMessageType::Open as u8
+        && let Some(open) = extended_open::parse(bytes, parse)?
+    {
+        Received::Open(open)
     } else {
         match parse(bytes)? {
             BgpMessage::Open(open) => Received::Open(open),

@@ -28,6 +28,7 @@
 //! | stops for a restart | after the longer restart time, unless its successor announces them again |
 
 mod error;
+mod extended_open;
 mod messages;
 mod other_daemon;
 mod peer;

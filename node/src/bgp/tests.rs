@@ -333,3 +333,23 @@ fn a_message_is_taken_only_when_whole_and_of_a_legal_length() {
         );
     }
 }
+
+#[test]
+fn an_open_may_have_the_extended_lengths_of_rfc_9072() {
+    let unknown = format!("c8 ff {}", "00".repeat(255));
+    let parameters = format!("02 0101 {unknown} 02 000a 4104 fa56ea02 4002 0078");
+    let open = format!(
+        "{} 0131 01 04 5ba0 005a 0a000002 ff ff 0111 {parameters}",
+        "ff".repeat(16)
+    );
+
+    let Ok(Some(Received::Open(parsed))) = messages::take_message(&mut hex(&open)) else {
+        panic!("it is refused");
+    };
+    let peering = peering(&config("127.0.0.1", 179, 65_001, 4_200_000_002));
+    let offered = messages::validate_open(&peering, &parsed).unwrap();
+    assert!(offered.four_octet_as && offered.graceful_restart);
+
+    let cut = open.replace("02 000a", "02 000b");
+    assert!(messages::take_message(&mut hex(&cut)).is_err());
+}
