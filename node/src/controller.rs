@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use holdfast_api::pace::ipam_pause;
@@ -109,6 +109,10 @@ pub struct Controller {
     /// `pause_ms` of the last answer to a heartbeat. It outlasts a failure, which may be due to
     /// overload.
     pause_ms: AtomicU32,
+    /// `awaits_report` of the last answer to a heartbeat.
+    is_report_awaited: AtomicBool,
+    /// `has_reported` of the next heartbeat.
+    has_reported: AtomicBool,
     pub heartbeat_filter: Mutex<HeartbeatFilter>,
 }
 
@@ -132,6 +136,8 @@ impl Controller {
             client,
             names: Mutex::default(),
             pause_ms: AtomicU32::new(0),
+            is_report_awaited: AtomicBool::new(false),
+            has_reported: AtomicBool::new(false),
             heartbeat_filter: Mutex::default(),
         })
     }
@@ -175,9 +181,12 @@ impl Controller {
             agent: Some(self.agent.clone()),
             recorded: expected.map(|count| count as u64),
             problems: problems.to_vec(),
+            has_reported: self.has_reported.swap(false, Ordering::Relaxed),
         };
         let answer = self.client().heartbeat(request).await?;
         self.pause_ms.store(answer.pause_ms, Ordering::Relaxed);
+        self.is_report_awaited
+            .store(answer.awaits_report, Ordering::Relaxed);
 
         // The leader shows a problem until a heartbeat no longer has it.
         if answer.counts_session_heartbeats && problems.is_empty() {
@@ -203,6 +212,12 @@ impl Controller {
                 .map(note_name)
                 .collect()
         }))
+    }
+
+    /// Call it when the leader has heard of each sandbox that the last heartbeat's list lacked.
+    pub fn finish_report(&self) {
+        let is_awaited = self.is_report_awaited.load(Ordering::Relaxed);
+        self.has_reported.store(is_awaited, Ordering::Relaxed);
     }
 
     /// `in_use`: the sandbox has the requested addresses already.

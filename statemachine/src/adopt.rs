@@ -32,6 +32,9 @@ pub enum Adopt {
     /// Begins the adoption again as after a restore, because another ledger has been in charge.
     /// Since cluster version 5.
     Reopen,
+    /// The agents have reported their attachments to a restored ledger, so IPPools allocate again.
+    /// Since cluster version 7.
+    AgentsReported,
 }
 
 impl Adopt {

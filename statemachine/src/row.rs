@@ -379,7 +379,8 @@ pub struct AdoptionRow {
     pub mode: Mode,
     /// Whether the adoption has ended.
     pub complete: bool,
-    /// Whether the adoption was begun again because the ledger was restored: R16.37.
+    /// Whether the adoption was begun again because the ledger was restored: R16.37. From cluster
+    /// version 7 it is reset once the agents have reported: R16.42.
     pub restored: bool,
     /// The first [`AdoptionRow::CONFLICTS_MAX`] conflicts.
     pub conflicts: Vec<Conflict>,

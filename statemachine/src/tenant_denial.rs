@@ -45,6 +45,15 @@ pub enum Barred {
         /// The pool.
         pool: PoolId,
     },
+    /// A running sandbox may have any free address. Since cluster version 7.
+    #[error(
+        "{pool} allocates no free IP until the Nodes' agents have reported to the restored controller, for at \
+         most five minutes"
+    )]
+    AwaitingAgents {
+        /// The pool.
+        pool: PoolId,
+    },
 }
 
 impl Barred {
@@ -54,6 +63,7 @@ impl Barred {
             Barred::NotForNamespace { .. } => "NotForNamespace",
             Barred::OverQuota { .. } => "OverQuota",
             Barred::NotFloating { .. } => "NotFloating",
+            Barred::AwaitingAgents { .. } => "AwaitingAgents",
         }
     }
 }

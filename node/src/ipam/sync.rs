@@ -223,6 +223,13 @@ impl JournalSync {
 
         self.end_vanished_sandboxes()?;
         let attached = self.report_attachments().await;
+        // The leader withholds the IPs of a sandbox whose attachment is pending.
+        if let (Ok(()), Ok(()) | Err(SyncError::Controller(ControllerError::Pending(_)))) =
+            (&compared, &attached)
+        {
+            self.controller.finish_report();
+        }
+
         loop {
             let ended = self.journal.remove_ended_records(DETACH_MAX)?;
             if ended.is_empty() {

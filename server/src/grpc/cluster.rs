@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status};
 
+use super::agents::Reports;
 use super::backup::stream_backup;
 use super::deadline::request_deadline;
 use super::kubernetes::Kubernetes;
@@ -45,6 +46,7 @@ pub struct ClusterService<R> {
     replica: R,
     kubernetes: Option<Kubernetes>,
     credentials: Option<Arc<Credentials>>,
+    reports: Arc<Reports>,
     checks: Arc<Semaphore>,
 }
 
@@ -53,11 +55,13 @@ impl<R: Replica> ClusterService<R> {
         replica: R,
         kubernetes: Option<Kubernetes>,
         credentials: Option<Arc<Credentials>>,
+        reports: Arc<Reports>,
     ) -> ClusterService<R> {
         ClusterService {
             replica,
             kubernetes,
             credentials,
+            reports,
             checks: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)),
         }
     }
@@ -394,6 +398,9 @@ impl<R: Replica> Service for ClusterService<R> {
         warnings.extend(blocker.map(|why| format!("egress IPs cannot fail over, because {why}")));
 
         let (ledger_time, kubernetes) = store.read(|ledger| {
+            if status.role == Role::Leader {
+                warnings.extend(self.reports.describe_wait(ledger));
+            }
             let kubernetes = self
                 .kubernetes
                 .as_ref()

@@ -61,7 +61,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic_health::server::HealthReporter;
 
 use crate::threads::Threads;
-use agents::{AgentService, LastSeen};
+use agents::{AgentService, LastSeen, Reports};
 use calling_agents::CallingAgents;
 use cluster::ClusterService;
 use cluster_extension::ClusterExtensionService;
@@ -112,6 +112,7 @@ async fn serve_node(
 ) -> Result<(), ServeError> {
     let peers = node.peer_service();
     let last_seen = Arc::<LastSeen>::default();
+    let reports = Arc::<Reports>::default();
     let callers = CallingAgents::default();
     let counting = callers.clone().report_count(node.clone());
     let agents = AgentService::new(
@@ -119,6 +120,7 @@ async fn serve_node(
         kubernetes.clone(),
         last_seen.clone(),
         callers.clone(),
+        reports.clone(),
     );
     let housekeeping = agents.background_task();
     let agents = AgentServer::new(agents);
@@ -153,7 +155,10 @@ async fn serve_node(
             () = counting => {}
         }
     };
-    serve_replica(node, kubernetes, security, more, listener, shutdown).await
+    serve_replica(
+        node, kubernetes, security, reports, more, listener, shutdown,
+    )
+    .await
 }
 
 /// Serves the `Ledger`, `Cluster`, health and reflection services, and those that `more` adds.
@@ -161,6 +166,7 @@ async fn serve_replica<R: Replica>(
     replica: R,
     kubernetes: Option<Kubernetes>,
     security: Option<Security>,
+    reports: Arc<Reports>,
     more: impl FnOnce(Routes) -> Routes,
     listener: TcpListener,
     shutdown: impl Future<Output = ()> + Send,
@@ -188,7 +194,7 @@ async fn serve_replica<R: Replica>(
         ledger: ledger.clone(),
         pods: kubernetes.as_ref().map(|bridge| bridge.pods.clone()),
     };
-    let cluster = ClusterService::new(replica.clone(), kubernetes, credentials);
+    let cluster = ClusterService::new(replica.clone(), kubernetes, credentials, reports);
 
     let routes = Routes::new(InterceptedService::new(
         LedgerServer::from_arc(ledger),

@@ -156,6 +156,7 @@ impl Ledger {
             Adopt::End => Ok(self.end_adoption()),
             Adopt::Revoke(used) => self.revoke_addresses(used),
             Adopt::Reopen => Ok(self.reopen_adoption()),
+            Adopt::AgentsReported => Ok(self.end_wait_for_agents()),
         }
     }
 
@@ -250,6 +251,10 @@ impl Ledger {
             return Outcome::default();
         };
         row.complete = true;
+        // A cluster without agents has none to wait for: R16.42.
+        if crate::rules::waits_for_agents(self.now.rules) && self.tables().agents().is_empty() {
+            row.restored = false;
+        }
         row.others.clear();
         row.stamp = self.emit(Event::AdoptionEnded {
             conflicts: row.conflicts_total,

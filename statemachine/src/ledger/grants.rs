@@ -313,6 +313,9 @@ impl Ledger {
         if let Some(returning) = self.find_returning_address(claimant, of_family, requested) {
             return Ok(returning);
         }
+        if let Some(barred) = self.find_awaiting_pool(of_family) {
+            return Err(Rejection::Barred(barred));
+        }
         let owner = OwnerKey::from_holder(claimant.holder);
 
         if let Some(address) = requested {

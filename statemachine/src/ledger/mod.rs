@@ -21,6 +21,7 @@ mod address_conflict;
 mod adopt;
 mod agents;
 mod attachments;
+mod awaited_agents;
 mod blocks;
 mod check;
 mod derived;

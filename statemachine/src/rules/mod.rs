@@ -60,6 +60,11 @@ pub(crate) fn records_floating_placements(in_force: Rules) -> bool {
     in_force >= 7
 }
 
+/// From cluster version 7 on, a restored ledger's IPPools wait for the agents: R16.42.
+pub(crate) fn waits_for_agents(in_force: Rules) -> bool {
+    in_force >= 7
+}
+
 /// With cluster version 8, a named owner's address comes from the last of the pools that it names,
 /// instead of the first.
 #[cfg(feature = "next-rules")]
@@ -120,6 +125,7 @@ impl Action {
             #[cfg(feature = "next-rules")]
             Action::SetAsideFor(SetAsideReason::Remark, _) => ("Remark", 8),
             Action::SetAsideFor(SetAsideReason::Quarantine, _) => ("SetAside", 7),
+            Action::Adopt(Adopt::AgentsReported) => ("Adopt", 7),
             Action::PutPorts(_) => ("PutPorts", 7),
             Action::SetAsideFor(..) => ("SetAside", 5),
             Action::Confirm(_) => ("Confirm", 5),

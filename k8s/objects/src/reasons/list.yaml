@@ -362,6 +362,9 @@ waiting:
   - reason: NotFloating
     meaning: The ExternalIPPool has not opted in to floating IPs.
     remedy: Set its annotation `holdfast.dev/floating` to `"true"`.
+  - reason: AwaitingAgents
+    meaning: After a restore, the agent of a Node has not yet reported the IPs of its sandboxes.
+    remedy: Wait for at most five minutes. `holdfast status` names the silent Nodes.
   - reason: OverQuota
     meaning: The allocation would exceed the Namespace's quota in this pool.
     remedy: Release IPs, or ask for a larger quota.
@@ -414,6 +417,9 @@ rejections:
   - reason: NotFloating
     meaning: The ExternalIPPool has not opted in to floating IPs.
     remedy: Set its annotation `holdfast.dev/floating` to `"true"`.
+  - reason: AwaitingAgents
+    meaning: After a restore, the agent of a Node has not yet reported the IPs of its sandboxes.
+    remedy: Wait for at most five minutes. `holdfast status` names the silent Nodes.
   - reason: OverQuota
     meaning: The allocation would exceed the Namespace's quota in this pool.
     remedy: Release IPs, or ask for a larger quota.

@@ -2,6 +2,7 @@
 
 use super::fixture::{Node, UPLINK, cidr, ip};
 use crate::egress::plan::Verdict;
+use crate::egress::routing::choose_link;
 use crate::netlink::network::Address;
 use crate::netlink::route::Route;
 
@@ -247,8 +248,7 @@ fn of_two_ports_on_a_lan_the_named_one_wins_and_then_the_kernels() {
         }
         node.options.interface = named.map(str::to_owned);
 
-        let chosen =
-            crate::egress::routing::choose_link(&node.network, &node.options, address, None, None);
+        let chosen = choose_link(&node.network, &node.options, address, None, None);
         assert_eq!(chosen.ok(), Some(expected), "{used} {named:?}");
     }
 }

@@ -1,6 +1,7 @@
 //! The `Agent` gRPC service, for node agents. Only the leader serves it, because only the leader
 //! watches Pods.
 
+mod awaited;
 mod conflicts;
 mod deleted_nodes;
 mod ipam_claims;
@@ -23,7 +24,9 @@ use holdfast_raft::Node;
 use holdfast_statemachine::attachment::{Attach, DeleteAgent, Detach, PutAgent};
 use holdfast_statemachine::command::StatefulSetId;
 use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, SetAside, SetAsideReason};
-use holdfast_statemachine::{Action, Command, Ledger, Mode, Name, Rejection, Source, Waiting};
+use holdfast_statemachine::{
+    Action, Barred, Command, Ledger, Mode, Name, Rejection, Source, Waiting,
+};
 use tokio::time::timeout_at;
 use tonic::{Request, Response, Status};
 use tracing::{Instrument, Span, debug, debug_span, info};
@@ -34,6 +37,7 @@ use super::kubernetes::Kubernetes;
 use super::status::{self, invalid, refused, unavailable};
 use crate::auth::{Audit, Caller, Role};
 use crate::wire::Invalid;
+pub use awaited::Reports;
 use ipam_claims::VmInterface;
 pub use last_seen::LastSeen;
 
@@ -49,6 +53,7 @@ pub struct AgentService {
     kubernetes: Option<Kubernetes>,
     last_seen: Arc<LastSeen>,
     callers: CallingAgents,
+    reports: Arc<Reports>,
 }
 
 /// An authorized RPC from an agent to the leader.
@@ -157,12 +162,20 @@ fn rejection_status(rejection: &Rejection) -> Status {
 
 fn is_transient(rejection: &Rejection) -> bool {
     match rejection {
-        Rejection::Unreserved { waiting, .. } => waiting
-            .iter()
-            .all(|waiting| matches!(waiting, Waiting::Queued | Waiting::NotAdopted)),
+        Rejection::Unreserved { waiting, .. } => waiting.iter().all(|waiting| {
+            matches!(
+                waiting,
+                Waiting::Queued
+                    | Waiting::NotAdopted
+                    | Waiting::Barred(Barred::AwaitingAgents { .. })
+            )
+        }),
         _ => matches!(
             rejection,
-            Rejection::OtherPod { .. } | Rejection::NotAdopted | Rejection::NoAgent { .. }
+            Rejection::OtherPod { .. }
+                | Rejection::NotAdopted
+                | Rejection::NoAgent { .. }
+                | Rejection::Barred(Barred::AwaitingAgents { .. })
         ),
     }
 }
@@ -201,18 +214,25 @@ impl AgentService {
         kubernetes: Option<Kubernetes>,
         last_seen: Arc<LastSeen>,
         callers: CallingAgents,
+        reports: Arc<Reports>,
     ) -> AgentService {
         AgentService {
             node,
             kubernetes,
             last_seen,
             callers,
+            reports,
         }
     }
 
-    /// The service's background task. It never ends.
+    /// The service's background tasks. They never end.
     pub fn background_task(&self) -> impl Future<Output = ()> + use<> {
-        deleted_nodes::remove_silent_agents(self.node.clone(), self.last_seen.clone())
+        let removing =
+            deleted_nodes::remove_silent_agents(self.node.clone(), self.last_seen.clone());
+        let awaiting = awaited::end_wait_when_due(self.node.clone(), self.reports.clone());
+        async {
+            tokio::join!(removing, awaiting);
+        }
     }
 
     fn authorize_call<T>(
@@ -668,21 +688,30 @@ impl Agent for AgentService {
 
         let response = self.node.read(|ledger| {
             let here = || ledger.tables().attachments_on(&call.agent.node);
-            let listed = is_first || request.get_ref().recorded != Some(here().count() as u64);
+            let has_reported = request.get_ref().has_reported;
+            let awaits_report =
+                self.reports
+                    .record_heartbeat(ledger, &call.agent.node, has_reported);
+            let listed = is_first
+                || awaits_report
+                || request.get_ref().recorded != Some(here().count() as u64);
             let attachments = if listed {
                 here().map(messages::encode_attachment).collect()
             } else {
                 Vec::new()
             };
             let pause = last_seen::heartbeat_interval(ledger.tables().agents().len());
+            let is_needed =
+                awaits_report || ledger.tables().adoption().is_some_and(|it| !it.complete);
             v1::HeartbeatResponse {
                 listed,
                 attachments,
                 pause_ms: pause.as_millis().try_into().unwrap_or(u32::MAX),
                 // An agent that skips calls learns later of changes to its attachments, so only a
                 // busy leader allows it.
-                counts_session_heartbeats: pause > IPAM_HEARTBEAT
-                    || holdfast_egress::simulates_large_cluster(),
+                counts_session_heartbeats: !is_needed
+                    && (pause > IPAM_HEARTBEAT || holdfast_egress::simulates_large_cluster()),
+                awaits_report,
             }
         });
 

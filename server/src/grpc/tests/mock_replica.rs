@@ -240,9 +240,17 @@ impl TestServer {
         let (stop, stopped) = oneshot::channel::<()>();
         let served = replica.clone();
         let done = tokio::spawn(async move {
-            serve_replica(served, None, None, |routes| routes, listener, async {
-                drop(stopped.await);
-            })
+            serve_replica(
+                served,
+                None,
+                None,
+                Arc::default(),
+                |routes| routes,
+                listener,
+                async {
+                    drop(stopped.await);
+                },
+            )
             .await
         });
         TestServer {

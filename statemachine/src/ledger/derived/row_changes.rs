@@ -748,7 +748,9 @@ impl Derive for AdoptionRow {
         }
         // No address is chosen while an adoption is in progress, so what waiters wait for may be
         // different now.
-        if old.map(|row| row.complete) != new.map(|row| row.complete) {
+        if old.map(|row| (row.complete, row.restored))
+            != new.map(|row| (row.complete, row.restored))
+        {
             derived.waiters.requeue_all();
         }
     }

@@ -4,14 +4,14 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Conflict, ConflictReason, Mode};
 use holdfast_statemachine::command::{
-    Extended, Grant, Owner, PodOwner, PutEgress, Retention, StatefulSetId,
+    Extended, Grant, ObjectId, Owner, PodOwner, PutEgress, Retention, StatefulSetId,
 };
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::ports::PortsRow;
 use holdfast_statemachine::row::{AdoptionRow, Holder, OrdinalRow, Policy, ReservationRow, Stamp};
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{
-    Action, Event, Family, Name, Outcome, PoolId, Rejection, Source, Waiting,
+    Action, Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source, Waiting,
 };
 
 use super::outcome::malformed;
@@ -148,10 +148,23 @@ impl Model {
                 }
                 Ok(Outcome::default())
             }
+            // R16.44.
+            Adopt::AgentsReported => {
+                if self.awaits_agents() {
+                    self.adoption.as_mut().expect("it has ended").restored = false;
+                    for pool in self.pools.clone().into_keys() {
+                        if pool.kind == PoolKind::IpPool {
+                            self.emit(Event::Put(ObjectId::Pool(pool)));
+                        }
+                    }
+                }
+                Ok(Outcome::default())
+            }
             Adopt::End => {
                 if self.adopting() {
                     let row = self.adoption.as_mut().expect("it was begun");
                     row.complete = true;
+                    row.restored &= self.clock.rules < 7 || !self.agents.is_empty();
                     row.others.clear();
                     let conflicts = row.conflicts_total;
                     self.emit(Event::AdoptionEnded { conflicts });
@@ -159,6 +172,15 @@ impl Model {
                 Ok(Outcome::default())
             }
         }
+    }
+
+    /// R16.42.
+    pub(super) fn awaits_agents(&self) -> bool {
+        self.clock.rules >= 7
+            && self
+                .adoption
+                .as_ref()
+                .is_some_and(|it| it.complete && it.restored)
     }
 
     /// Begins an adoption, and fixes the cluster's mode: R16.1, R16.2, R17.1, R17.2.

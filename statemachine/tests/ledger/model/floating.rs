@@ -17,6 +17,13 @@ use super::{Model, Verdict};
 use crate::fixture::external;
 
 impl Model {
+    /// The first IPPool, while the agents are awaited: R16.43.
+    pub(super) fn awaiting_pool(&self, pools: &[PoolId]) -> Option<Barred> {
+        let pool = pools.iter().find(|it| it.kind == PoolKind::IpPool)?.clone();
+        self.awaits_agents()
+            .then_some(Barred::AwaitingAgents { pool })
+    }
+
     /// The first ExternalIPPool that lacks the option `floating`: R29.2.
     pub(super) fn not_floating(&self, pools: &[PoolId]) -> Option<Barred> {
         let is_open = |pool: &PoolId| {

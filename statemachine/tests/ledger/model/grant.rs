@@ -296,6 +296,9 @@ impl Model {
         if let Some(returning) = self.returning((owner, identity), &labels, of_family, asked) {
             return Ok(vec![returning]);
         }
+        if let Some(barred) = self.awaiting_pool(of_family) {
+            return Err(Rejection::Barred(barred));
+        }
         if let Some(address) = asked {
             let pool = of_family.iter().find(|pool| self.gives(pool, address));
             let named = if of_family.is_empty() {

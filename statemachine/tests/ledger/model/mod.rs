@@ -579,6 +579,7 @@ impl Model {
             Action::Confirm(_) => ("Confirm", 5),
             Action::PutAllocationOrder(_) => ("PutAllocationOrder", 5),
             Action::Adopt(Adopt::Reopen) => ("Adopt", 5),
+            Action::Adopt(Adopt::AgentsReported) => ("Adopt", 7),
             // A `peer_source` other than the default needs cluster version 6: R29.21.
             Action::Extended(Extended::PoolWithOptions { options, .. })
                 if options.peer_source.name() != "pod-ip" =>

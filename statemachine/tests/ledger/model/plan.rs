@@ -155,7 +155,7 @@ impl Model {
                 stopped: false,
             };
         }
-        if let Some(barred) = self.not_floating(&named) {
+        if let Some(barred) = self.not_floating(&named).or(self.awaiting_pool(&named)) {
             return Served {
                 waiting: vec![Waiting::Barred(barred)],
                 ..nothing

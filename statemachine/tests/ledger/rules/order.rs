@@ -30,6 +30,7 @@ on_both!(
     an_owner_waits_for_an_address_that_it_has_used,
     a_service_cannot_keep_an_owner_from_its_address,
     a_reported_address_goes_to_no_other_pod,
+    a_restored_ledger_allocates_nothing_until_its_agents_have_reported,
     a_reopened_adoption_stops_allocation,
 );
 
@@ -348,6 +349,30 @@ fn a_reported_address_goes_to_no_other_pod<M: Machine>() {
     assert!(!fixture.act(report).changed, "the sandbox has ended");
     fixture.act(second);
     assert_eq!(holder_of(&fixture, "10.0.0.10"), "Pod n/db-y");
+}
+
+/// R16.42 to R16.44
+fn a_restored_ledger_allocates_nothing_until_its_agents_have_reported<M: Machine>() {
+    let mut fixture = fixture::<M>(AllocationOrder::Lowest);
+    let mode = Mode::Standalone;
+    fixture.act(raise_rules(7));
+    fixture.act(Action::Adopt(Adopt::Begin { mode }));
+    fixture.act(Action::Adopt(Adopt::End));
+    assert_eq!(reserve(&mut fixture, "s", replicas(1)), [10]);
+    fixture.act(Action::Attach(attach("a", "c1", "web", "u1")));
+
+    fixture.act(Action::Adopt(Adopt::Reopen));
+    fixture.act(Action::Adopt(Adopt::End));
+    fixture = fixture.rebuilt();
+    assert_eq!(reserve(&mut fixture, "s", replicas(2)), [10]);
+    fixture.act(Action::Attach(attach("a", "c2", "web", "u1")));
+    let new = Action::Attach(attach("a", "c3", "new", "u2"));
+    assert_eq!(fixture.refusal(new.clone()), "AwaitingAgents");
+
+    fixture.act(Action::Adopt(Adopt::AgentsReported));
+    assert_eq!(fixture.addresses("s").len(), 2);
+    fixture.act(new);
+    assert!(!fixture.act(Action::Adopt(Adopt::AgentsReported)).changed);
 }
 
 /// R16.41

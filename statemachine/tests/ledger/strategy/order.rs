@@ -160,6 +160,7 @@ fn single_action() -> BoxedStrategy<Action> {
         4 => with_reason,
         3 => service,
         1 => Just(Action::Adopt(Adopt::Reopen)),
+        1 => Just(Action::Adopt(Adopt::AgentsReported)),
     ]
     .boxed()
 }

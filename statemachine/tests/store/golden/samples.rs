@@ -109,7 +109,8 @@ variants!(REJECTIONS, Rejection: Rejection::Malformed { .. }, Rejection::Immutab
     Rejection::NoAgent { .. }, Rejection::Detached { .. }, Rejection::OtherPod { .. }, Rejection::Unreserved { .. },
     Rejection::InUse { .. }, Rejection::AddressWithheld { .. }, Rejection::MayBeInUse { .. });
 variants!(NEEDS, Need: Need::Pod(..), Need::Wanted, Need::Undeclared);
-variants!(BARRED, Barred: Barred::NotForNamespace { .. }, Barred::OverQuota { .. }, Barred::NotFloating { .. });
+variants!(BARRED, Barred: Barred::NotForNamespace { .. }, Barred::OverQuota { .. }, Barred::NotFloating { .. },
+    Barred::AwaitingAgents { .. });
 variants!(CONFLICTS, ConflictReason: ConflictReason::Held { .. }, ConflictReason::UnknownPool, ConflictReason::Outside,
     ConflictReason::OrdinalHolds { .. }, ConflictReason::PodBound { .. }, ConflictReason::OrdinalBound { .. },
     ConflictReason::OwnerHolds { .. }, ConflictReason::Refused { .. }, ConflictReason::Revoked { .. });
@@ -772,6 +773,7 @@ pub fn actions() -> Vec<Action> {
         Action::PutPorts(PutPorts {
             ips: vec![(v4(), Some(ports_row()))],
         }),
+        Action::Adopt(Adopt::AgentsReported),
     ]);
     actions
 }
@@ -1276,7 +1278,8 @@ pub fn barred() -> Vec<Barred> {
             held: 8,
             needed: 3,
         },
-        Barred::NotFloating { pool },
+        Barred::NotFloating { pool: pool.clone() },
+        Barred::AwaitingAgents { pool },
     ]
 }
 
