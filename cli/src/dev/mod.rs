@@ -31,6 +31,7 @@ Examples:
   holdfast dev deploy/examples
   holdfast dev --kubernetes                      use the cluster of the current kubeconfig
   holdfast dev deploy/examples --once -o yaml    print the resulting pools and Egresses")]
+#[allow(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct DevArgs {
     /// Manifest files or directories, as for `apply`
     #[arg(required_unless_present_any = ["kubernetes", "example"], value_name = "DIR")]

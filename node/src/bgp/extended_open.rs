@@ -47,7 +47,7 @@ pub fn parse(
 
 /// Each capability with its code and its length.
 fn list_capabilities(message: &[u8]) -> Option<Vec<&[u8]>> {
-    let [1.., 255, high, low, parameters @ ..] = message.get(FIXED_LENGTH..)? else {
+    let [1..=255, 255, high, low, parameters @ ..] = message.get(FIXED_LENGTH..)? else {
         return None;
     };
     let mut parameters =

@@ -103,7 +103,7 @@ pub async fn end_wait_when_due(node: Node, reports: Arc<Reports>) {
                 "the wait for the agents has ended; IPPools allocate again"
             ),
             Err(error) => {
-                warn!(%error, will_retry = true, "failed to end the wait for the agents; retrying")
+                warn!(%error, will_retry = true, "failed to end the wait for the agents; retrying");
             }
         }
     }
