@@ -6,9 +6,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use holdfast_api::gateway::parse_first_boot;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::files::{self, with_path};
+
+const PRODUCT_UUID_FILE: &str = "/sys/class/dmi/id/product_uuid";
 
 /// In the data directory: the machine's identity, a space, and the ID of its first boot.
 const FIRST_BOOT: &str = "first-boot";
@@ -85,10 +87,18 @@ impl DirectoryLock {
 /// The firmware UUID, which distinguishes this machine from a clone of its disk. Empty if there is
 /// none.
 pub fn read_product_uuid() -> String {
-    fs::read_to_string("/sys/class/dmi/id/product_uuid")
-        .unwrap_or_default()
-        .trim()
-        .to_lowercase()
+    let why = match fs::read_to_string(PRODUCT_UUID_FILE) {
+        Ok(uuid) if uuid.trim().is_empty() => "the file is empty".to_owned(),
+        Ok(uuid) => return uuid.trim().to_lowercase(),
+        Err(error) => error.to_string(),
+    };
+
+    // Many boards have none, and a healthy Node logs no warning.
+    info!(
+        file = PRODUCT_UUID_FILE,
+        why, "no firmware UUID, so a clone of this Node's disk would be taken for its reboot"
+    );
+    String::new()
 }
 
 #[test]
