@@ -561,10 +561,27 @@ impl WitnessSets {
         let nodes = Some(Vec::from_iter(unresponsive))
             .filter(|it| !it.is_empty())?
             .join(", ");
+
+        // Nodes rarely fail all at once, and a fence of a running Node lets two Nodes use one IP.
+        if !self.is_any_agent_reporting(now) {
+            return Some(format!(
+                "no agent reaches the leader, not even the witnesses {nodes}: check the agents' Pods and logs, the \
+                 network to the replicas, and whether the Services replica-N were recreated"
+            ));
+        }
+
         Some(format!(
             "too few witnesses respond: if {nodes} will not return, power off and `holdfast node fence` each; for a \
              Node that stays up, stop its agent and run `kubectl label node NODE {NO_WITNESS_LABEL}=true`"
         ))
+    }
+
+    fn is_any_agent_reporting(&self, now: Instant) -> bool {
+        let lease = self.sets.iter().map(longest_lease).max();
+        let lease = lease.unwrap_or_default();
+        self.witness_reports
+            .values()
+            .any(|agent| agent.is_open && now < agent.last_heartbeat + lease)
     }
 
     /// Whether a member would help to clear a lease that ended now.

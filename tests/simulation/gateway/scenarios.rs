@@ -184,6 +184,17 @@ fn a_holder_that_reaches_only_the_witnesses_loses_its_ips_while_they_have_a_lead
 }
 
 #[test]
+fn if_all_agents_are_silent_the_remedy_is_no_fence() {
+    let mut world = start(4);
+    world.power_off(0..4);
+    world.run_for(30_000);
+
+    world.expect_blocker("no agent reaches the leader");
+    let blocker = world.controller.failover_blocker.unwrap_or_default();
+    assert!(!blocker.contains("fence"), "{blocker}");
+}
+
+#[test]
 fn without_most_witnesses_an_ip_stays_until_an_operator_says_that_they_are_off() {
     for is_deleted in [false, true] {
         let mut world = start(4);
