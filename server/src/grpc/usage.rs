@@ -8,6 +8,7 @@ use std::time::Duration;
 use holdfast_api::v1;
 use holdfast_k8s_status::count_ineligible_nodes;
 use holdfast_statemachine::ledger::Usage;
+use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::scheduler::Explanation;
 use holdfast_statemachine::{Ledger, Name, PoolId, Revision, Store, Tables};
 use jiff::Timestamp;
@@ -184,11 +185,15 @@ fn count_unplaced_by_reason(
 }
 
 /// Each reason, and whether it applies. The first that does is the last check of R11.1 that any
-/// Node reaches.
+/// Node selected by the pool reaches.
 fn unplaced_reasons(nodes: &Explanation) -> Vec<(&'static str, bool)> {
     // The metric has its own name for the last count, which is of the eligible Nodes.
     let mut counts = count_ineligible_nodes(nodes);
     counts.pop();
+
+    // The selector is the cause only if it selects no Node.
+    let mismatch = Ineligible::SelectorMismatch.name();
+    counts.sort_by_key(|(_, reason)| *reason != mismatch);
 
     let mut reasons = vec![("NotChosen", nodes.eligible > 0)];
     for (count, reason) in counts.into_iter().rev() {

@@ -441,7 +441,7 @@
       labels: {node: []}
       panel: Egress IP capacity per Node
     - name: unplaced_egress_addresses
-      help: Allocated egress IPs without a Node, by the filter that rejected the last candidate Node
+      help: Allocated egress IPs without a Node, by the filter that rejected the last Node that their pool selects
       labels: {reason: [NoNode, NotReady, NoAgent, NotLinux, SelectorMismatch, Drained, Excluded, AtCapacity, NotChosen]}
       panel: Unassigned egress IPs
     - name: egress_moves_total

@@ -15,8 +15,8 @@ pub struct Explanation {
     pub no_agent: u32,
     /// Nodes that do not run Linux.
     pub not_linux: u32,
-    /// Nodes that the pool's selector does not match. If the pool is unknown, these are all that
-    /// pass the tests before.
+    /// Nodes that the pool's selector does not match, whatever other tests they fail. If the pool
+    /// is unknown, these are all Nodes.
     pub selector_mismatch: u32,
     /// Nodes that are drained.
     pub drained: u32,
@@ -45,11 +45,21 @@ impl Scheduler {
             stays,
             ..Explanation::default()
         };
+        let selector = self
+            .ring_of(address)
+            .map(|ring| &self.rings[ring].key.selector);
+
         for (name, id) in &self.node_ids {
-            if self.nodes[*id].input.is_none() {
+            let Some(input) = &self.nodes[*id].input else {
                 continue;
-            }
-            let why = self.why_ineligible(address, *id);
+            };
+
+            // Repairing a Node that the pool does not select would not help.
+            let why = if selector.is_some_and(|selector| selector.matches(&input.labels)) {
+                self.why_ineligible(address, *id)
+            } else {
+                Some(Ineligible::SelectorMismatch)
+            };
             *match why {
                 None => &mut explanation.eligible,
                 Some(Ineligible::NotReady) => &mut explanation.not_ready,

@@ -50,5 +50,19 @@ pub fn assert_same_answer(words: &str, now: &Value, released: &Value) {
         *hold = 6.into();
     }
 
+    // Up to 0.7.0, an unready Node counts as `NotReady` even if the pool does not select it. Each
+    // recorded ledger has one.
+    let text = released
+        .to_string()
+        .replace(
+            "2 NotReady, 4 SelectorMismatch",
+            "1 NotReady, 5 SelectorMismatch",
+        )
+        .replace(
+            "2 NotReady, 5 SelectorMismatch",
+            "1 NotReady, 6 SelectorMismatch",
+        );
+    let released = serde_json::from_str(&text).expect("JSON");
+
     assert_has(now, &released, words, words != "status");
 }

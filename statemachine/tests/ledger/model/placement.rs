@@ -93,7 +93,7 @@ impl Model {
         }
     }
 
-    /// The first test that a Node fails for an address: R11.1, R11.4.
+    /// The first test that a Node fails for an address: R11.1.
     pub(super) fn failing(
         &self,
         node: &Name,

@@ -93,6 +93,16 @@ impl Naive {
         }
     }
 
+    /// R11.4.
+    pub fn explain(&self, at: usize, node: &Name) -> Option<Ineligible> {
+        let selector = self.pools.get(&self.addresses[at].pool);
+        if selector.is_some_and(|selector| selector.matches(&self.nodes[node].labels)) {
+            self.fails(at, node)
+        } else {
+            Some(Ineligible::SelectorMismatch)
+        }
+    }
+
     pub fn fails(&self, at: usize, node: &Name) -> Option<Ineligible> {
         let address = &self.addresses[at];
         if let Some(why) = self.fails_but_capacity(&address.pool, node) {

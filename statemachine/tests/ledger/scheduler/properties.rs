@@ -326,7 +326,7 @@ impl Pair {
             let nodes: Vec<_> = naive
                 .nodes
                 .keys()
-                .map(|node| (node.clone(), naive.fails(at, node)))
+                .map(|node| (node.clone(), naive.explain(at, node)))
                 .collect();
             assert_eq!(real.explain(address.ip).unwrap().nodes, nodes);
         }
