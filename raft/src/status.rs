@@ -24,7 +24,7 @@ pub struct Status {
     pub role: Role,
     /// The current term.
     pub term: u64,
-    /// The leader, if one is known.
+    /// The leader, while this replica is in contact with it.
     pub leader: Option<MemberId>,
     /// The last index in its log.
     pub last_log: Option<u64>,
@@ -110,6 +110,7 @@ pub struct MemberId {
 
 /// A member as this replica sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct MemberStatus {
     /// Its id, name and address.
     pub id: MemberId,
@@ -117,6 +118,8 @@ pub struct MemberStatus {
     pub voter: bool,
     /// Whether it leads.
     pub leader: bool,
+    /// Whether this replica cannot reach it. Only a replica without a leader checks that.
+    pub unreachable: bool,
     /// The last index up to which its log is known to match the leader's. Only the leader knows it.
     pub matched: Option<u64>,
     /// Its free space in bytes at the last poll. Only the leader knows it.

@@ -249,7 +249,7 @@ impl Node {
     }
 
     /// Whether this replica is the leader, or has heard from one within the maximum election
-    /// timeout. Its status keeps naming an unreachable leader until another is elected.
+    /// timeout.
     pub fn has_leader(&self) -> bool {
         self.replica.has_leader()
     }
@@ -348,6 +348,8 @@ impl Node {
             .leadership
             .lease_end(term)
             .is_some_and(|end| Instant::now() < end);
+        let has_leader = self.has_leader();
+        let unreachable = self.list_unreachable_peers();
 
         let metrics = running.raft.metrics();
         let metrics = metrics.borrow();
@@ -371,8 +373,14 @@ impl Node {
                 name: member.name.clone(),
                 address: member.address.clone(),
             };
-            let leader =
-                metrics.current_leader == Some(*node) && (*node != metrics.id || has_lease);
+
+            // openraft remembers a leader until another is elected, which takes a quorum.
+            let is_alive = if *node == metrics.id {
+                has_lease
+            } else {
+                has_leader
+            };
+            let leader = metrics.current_leader == Some(*node) && is_alive;
             if leader {
                 status.leader = Some(id.clone());
             }
@@ -392,6 +400,7 @@ impl Node {
                 )
             };
             status.members.push(MemberStatus {
+                unreachable: unreachable.contains_key(&(id.name.clone(), id.address.clone())),
                 id,
                 voter: membership.voter_ids().any(|voter| voter == *node),
                 leader,

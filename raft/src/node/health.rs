@@ -7,6 +7,7 @@ use holdfast_statemachine::store::Operation;
 
 use super::handle::Node;
 use super::reachability::is_in_touch;
+use super::replica::UnreachablePeers;
 use crate::fitness::Fitness;
 
 impl Node {
@@ -18,15 +19,17 @@ impl Node {
     /// Names each peer that this replica cannot reach, with its address and the cause. This is empty
     /// while the replica is in touch with a leader.
     pub fn describe_unreachable_peers(&self) -> Vec<String> {
-        if is_in_touch(&self.replica) {
-            return Vec::new();
-        }
-
-        let peers = self.replica.unreachable_peers.lock();
-        peers
+        self.list_unreachable_peers()
             .iter()
             .map(|((name, address), why)| format!("cannot reach {name} at {address}: {why}"))
             .collect()
+    }
+
+    pub(super) fn list_unreachable_peers(&self) -> UnreachablePeers {
+        if is_in_touch(&self.replica) {
+            return UnreachablePeers::new();
+        }
+        self.replica.unreachable_peers.lock().clone()
     }
 
     /// Why this replica serves nothing as the leader, or what it would do as the leader first.

@@ -178,6 +178,7 @@ fn encode_member(member: &MemberStatus) -> v1::Member {
         address: member.id.address.clone(),
         voter: member.voter,
         leader: member.leader,
+        unreachable: member.unreachable,
         matched_index: member.matched,
         free_disk_bytes: member.free_bytes,
         rules: member.build.as_ref().map(|build| build.rules),
