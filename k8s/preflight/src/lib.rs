@@ -18,6 +18,7 @@
 //! | `bgp` | the BGPPolicy CRD, and the permissions for it |
 //! | `floating` | the StatefulSets that ask for floating IPs |
 //! | `storage` | storage classes and volumes |
+//! | `replica_services` | Pods that use the cluster IPs of deleted Services |
 //! | `nodes` | schedulable Nodes, kernels and container runtimes |
 //! | `pod_security` | whether Pod Security admission accepts the Pods |
 //! | `cni_objects` | reads the objects of a CNI |
@@ -45,6 +46,7 @@ mod plan;
 pub mod pod_ranges;
 mod pod_security;
 mod rbac;
+mod replica_services;
 mod server;
 mod storage;
 mod topic;
@@ -58,6 +60,7 @@ pub use check::Check;
 pub use claims::{check_claim, find_terminating_claims};
 pub use finding::Finding;
 pub use plan::{Plan, Storage};
+pub use replica_services::find_recreated_services;
 pub use topic::describe_checks;
 use topic::{Inspection, Topic};
 
