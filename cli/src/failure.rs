@@ -49,8 +49,8 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// 0: success, 1: refused, 2: usage error, 3: no replica is reachable, 4: the outcome of a
-    /// write is unknown.
+    /// 0: success, 1: refused, 2: usage error, 3: no replica is reachable or there is no quorum,
+    /// 4: the outcome of a write is unknown.
     pub fn exit_code(&self) -> u8 {
         match self {
             Failure::Closed => 0,

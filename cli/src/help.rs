@@ -86,7 +86,7 @@ Exit codes:
   0  success, or accepted and waiting for IPs or Nodes
   1  refused, not found, a failed check, or an I/O error; a refused command changes nothing
   2  invalid flag, value or configuration; nothing was done
-  3  no replica is reachable, or no leader was elected before the timeout; nothing was done
+  3  no replica is reachable, or there is no quorum; nothing was done
   4  outcome unknown (a write got no response); safe to retry";
 
 /// Lists the visible subcommands by task, and ends the help with these examples.

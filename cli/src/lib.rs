@@ -22,7 +22,7 @@ mod plugin;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use holdfast_server::{config, serve, version};
 
 use failure::Failure;
@@ -115,7 +115,8 @@ const AGENT_WORKERS: usize = 2;
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
-    let read = Holdfast::from_arg_matches(&command_line::parse_args(command()));
+    let matches = command_line::parse_args(command());
+    let read = Holdfast::from_arg_matches(&matches);
     let verb = read
         .unwrap_or_else(|error| command_line::exit_with_error(&error.format(&mut command())))
         .verb;
@@ -126,25 +127,26 @@ pub fn main() -> ExitCode {
     }
     let runtime = match runtime.enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return report_exit(Err(Failure::from(error)), false),
+        Err(error) => return report_exit(Err(Failure::from(error)), None),
     };
 
     let is_client = matches!(verb, Some(Verb::Ask(_)));
     let result = runtime.block_on(run(verb));
     // Tasks in the background must not keep the process alive.
     runtime.shutdown_background();
-    report_exit(result, is_client)
+    report_exit(result, is_client.then_some(&matches))
 }
 
-/// `is_client` is false for the subcommands whose `--kubernetes` selects no controller.
-fn report_exit(result: Result<(), Failure>, is_client: bool) -> ExitCode {
+/// `client` has the arguments of a subcommand that calls a controller.
+fn report_exit(result: Result<(), Failure>, client: Option<&ArgMatches>) -> ExitCode {
     match result {
         Ok(()) | Err(Failure::Closed) => ExitCode::SUCCESS,
         Err(failure) => {
             commands::eprint_lines(format_args!("{}: {failure}", plugin::command_name()));
             command_line::print_failure_tip();
-            if is_client && let Failure::Client(error) = &failure {
+            if let (Some(matches), Failure::Client(error)) = (client, &failure) {
                 command_line::print_endpoint_tip(error);
+                command_line::print_stale_tip(error, matches);
             }
             ExitCode::from(failure.exit_code())
         }

@@ -29,6 +29,7 @@ mod logs;
 mod manifests;
 mod mistakes;
 mod networks;
+mod outage;
 mod overload;
 mod preflight;
 mod reference;

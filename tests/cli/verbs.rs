@@ -131,7 +131,8 @@ fn the_status_and_the_charts_fit_one_screen() {
     ] {
         status.line(start);
     }
-    status.line("Egress IPs without a Node: 1 SelectorMismatch");
+    assert!(status.out.starts_with("degraded: "), "{status:#?}");
+    status.line("Egress IPs without a Node: 1 NotReady");
     assert!(
         status.line("REPLICA").contains(" LAG ") && status.out.lines().count() < 24,
         "{status:#?}"

@@ -4,6 +4,7 @@ use std::fmt;
 
 use tonic::{Code, Status};
 
+use super::Quorum;
 use crate::failure::failure;
 use crate::v1::failure::Reason;
 
@@ -20,6 +21,14 @@ pub enum ClientError {
     /// No endpoint answered. Nothing was done.
     #[error("no replica is reachable: {}", Tried(.tried))]
     Unreachable {
+        /// Each endpoint tried, and what went wrong there.
+        tried: Vec<(String, String)>,
+    },
+    /// Replicas respond, but they have no leader. Nothing was done.
+    #[error("{}", format_no_quorum(.quorum, .tried))]
+    NoQuorum {
+        /// How many voters are left.
+        quorum: Quorum,
         /// Each endpoint tried, and what went wrong there.
         tried: Vec<(String, String)>,
     },
@@ -101,6 +110,14 @@ pub enum ClientError {
     },
 }
 
+fn format_no_quorum(quorum: &Quorum, tried: &[(String, String)]) -> String {
+    if tried.is_empty() {
+        quorum.to_string()
+    } else {
+        format!("{quorum}; {}", Tried(tried))
+    }
+}
+
 fn format_clusters(clusters: &[(String, Vec<String>)]) -> String {
     clusters
         .iter()
@@ -128,8 +145,8 @@ impl fmt::Display for Tried<'_> {
 }
 
 impl ClientError {
-    /// The exit code of the `holdfast` command: 1 refused, 2 usage error, 3 unreachable, 4 outcome
-    /// unknown.
+    /// The exit code of the `holdfast` command: 1 refused, 2 usage error, 3 unreachable or no
+    /// quorum, 4 outcome unknown.
     pub fn exit_code(&self) -> u8 {
         match self {
             ClientError::NotFound { .. }
@@ -143,6 +160,7 @@ impl ClientError {
             } => 1,
             ClientError::Endpoint { .. } | ClientError::Invalid { .. } => 2,
             ClientError::Unreachable { .. }
+            | ClientError::NoQuorum { .. }
             | ClientError::Overloaded { .. }
             | ClientError::Other { .. } => 3,
             ClientError::FateUnknown { .. } => 4,

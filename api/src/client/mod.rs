@@ -6,14 +6,18 @@ mod diagnosis;
 mod dry_run;
 mod error;
 mod extension;
+mod outage;
+mod quorum;
 mod sent;
 mod target;
 mod watch;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::future::{Either, select};
 use holdfast_backoff::ExponentialBackoff;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
@@ -23,6 +27,8 @@ pub use access::Access;
 use diagnosis::NOT_GRPC;
 pub use dry_run::DryRun;
 pub use error::ClientError;
+pub use outage::SILENT_WAIT;
+pub use quorum::Quorum;
 use sent::{is_broken_connection, is_connect_error, is_handshake_error};
 pub use sent::{never_sent, with_causes};
 use target::Target;
@@ -75,6 +81,8 @@ pub struct Client {
     cluster: Option<MetadataValue<Ascii>>,
     /// Set if an endpoint did not respond to the cluster check, until the next proposal.
     leader_may_hang: Arc<AtomicBool>,
+    /// See [`Client::with_outage_reports`].
+    report_outage: Option<fn(&str)>,
 }
 
 impl Clone for Client {
@@ -87,6 +95,7 @@ impl Clone for Client {
             authorization: self.authorization.clone(),
             cluster: self.cluster.clone(),
             leader_may_hang: self.leader_may_hang.clone(),
+            report_outage: self.report_outage,
         }
     }
 }
@@ -196,6 +205,7 @@ impl Client {
             authorization,
             cluster: None,
             leader_may_hang: Arc::default(),
+            report_outage: None,
         })
     }
 
@@ -339,13 +349,13 @@ impl Client {
         request
     }
 
-    /// Asks an endpoint for the ID of its Raft cluster. `None` if it has none yet, or withholds it
-    /// from this client.
-    async fn fetch_cluster_id(
+    /// Asks an endpoint for the members of its Raft cluster. `None` if it withholds them from this
+    /// client.
+    async fn fetch_members(
         &self,
         endpoint: &Target,
         timeout: Duration,
-    ) -> Result<Option<String>, AttemptError> {
+    ) -> Result<Option<v1::MemberListResponse>, AttemptError> {
         let mut request = self.build_request(v1::MemberListRequest {});
         request.set_timeout(timeout);
         let deadline = Instant::now() + timeout;
@@ -356,8 +366,7 @@ impl Client {
         {
             Ok(members) => {
                 endpoint.is_responsive.store(true, Ordering::Relaxed);
-                Ok(Some(members.cluster_id)
-                    .filter(|id| !id.is_empty() && !members.items.is_empty()))
+                Ok(Some(members))
             }
             Err(status) => match self
                 .diagnose_failure(endpoint, &status, RetryPolicy::Never, deadline)
@@ -406,8 +415,28 @@ impl Client {
         }
     }
 
-    /// Calls one endpoint after another, as far as `repeat` allows.
+    /// Makes a call, and explains it if it waits or fails for lack of a leader.
     async fn call_with_failover<Q, R, F>(
+        &self,
+        repeat: RetryPolicy,
+        request: Q,
+        call: impl Fn(Channel, Request<Q>) -> F,
+    ) -> Result<R, ClientError>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        let attempts = pin!(self.try_endpoints(repeat, request, call));
+        let error = match select(attempts, Box::pin(self.report_wait())).await {
+            Either::Left((Ok(response), _)) => return Ok(response),
+            Either::Left((Err(error), _)) => error,
+            Either::Right((never, _)) => match never {},
+        };
+        Err(Box::pin(self.explain_failure(error)).await)
+    }
+
+    /// Calls one endpoint after another, as far as `repeat` allows.
+    async fn try_endpoints<Q, R, F>(
         &self,
         repeat: RetryPolicy,
         request: Q,
@@ -444,7 +473,7 @@ impl Client {
                 let may_hang =
                     self.endpoints.len() > 1 && !endpoint.is_responsive.load(Ordering::Relaxed);
                 let probed = if repeat == RetryPolicy::Write && may_hang {
-                    self.fetch_cluster_id(
+                    self.fetch_members(
                         endpoint,
                         RetryPolicy::Read.attempt_timeout(round, left, others),
                     )

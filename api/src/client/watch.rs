@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use futures::future::{join_all, pending};
 use tonic::Streaming;
 
+use super::cluster_check::find_cluster_id;
 use super::{BACKOFF, Client, ClientError, RetryPolicy, ledger};
 use crate::v1::{WatchRequest, WatchResponse};
 
@@ -104,11 +105,12 @@ async fn wait_for_cluster_change(client: &Client) -> ClientError {
             unbound
                 .endpoints
                 .iter()
-                .map(|it| unbound.fetch_cluster_id(it, RESTORE_CHECK_INTERVAL)),
+                .map(|it| unbound.fetch_members(it, RESTORE_CHECK_INTERVAL)),
         )
         .await;
-        let found: Vec<String> = answers.into_iter().flatten().flatten().collect();
-        if let Some(other) = found.first().filter(|_| found.iter().all(|it| it != own)) {
+        let lists = answers.iter().flatten().flatten();
+        let found: Vec<_> = lists.filter_map(find_cluster_id).collect();
+        if let Some(other) = found.first().filter(|_| found.iter().all(|id| *id != own)) {
             let why = format!(
                 "Raft cluster {own} was replaced by {other}, as by a restore: list again, and watch from there"
             );

@@ -59,6 +59,18 @@ pub fn print_endpoint_tip(error: &ClientError) {
     }
 }
 
+/// After a call has failed without a quorum, names `--stale` if the subcommand has that flag.
+pub fn print_stale_tip(error: &ClientError, mut matches: &ArgMatches) {
+    while let Some((_, subcommand)) = matches.subcommand() {
+        matches = subcommand;
+    }
+
+    let lacks_flag = matches!(matches.try_get_one("stale"), Ok(Some(&false)));
+    if lacks_flag && matches!(error, ClientError::NoQuorum { .. }) {
+        eprint_line("  tip: add --stale to read what a replica last knew");
+    }
+}
+
 /// Prints the help or the usage error, and exits.
 pub fn exit_with_error(error: &clap::Error) -> ! {
     if !error.use_stderr() {

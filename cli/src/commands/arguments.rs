@@ -8,7 +8,7 @@ use clap::Args;
 use holdfast_api::host::EndpointUrl;
 use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
 use holdfast_api::{Access, Client, ClientError, v1};
-use holdfast_k8s_preflight::{Finding, find_terminating_claims};
+use holdfast_k8s_preflight::{Finding, find_recreated_services, find_terminating_claims};
 use holdfast_k8s_translate::duration;
 use holdfast_server::kubeconfig::Kubeconfig;
 
@@ -164,6 +164,7 @@ impl ClientArguments {
             .resolve_replicas()
             .await?
             .client()?
+            .with_outage_reports(|line| output::eprint_line(line))
             .verify_single_cluster()
             .await?)
     }
@@ -201,13 +202,20 @@ impl ClientArguments {
             .or_else(|| implied().filter(|_| self.endpoints.is_none()))
     }
 
-    /// With `--kubernetes`, the replicas' terminating PVCs, if the user may list them.
-    pub async fn find_terminating_claims(&self) -> Result<Vec<Finding>, Failure> {
+    /// With `--kubernetes`, the replicas' terminating PVCs and recreated Services, as far as the
+    /// user may list the objects.
+    pub async fn inspect_install(&self) -> Result<Vec<Finding>, Failure> {
         let Some(set) = self.find_stateful_set() else {
             return Ok(Vec::new());
         };
+
         let client = self.kubeconfig.retrying_client().await?;
-        Ok(find_terminating_claims(&client, &set.namespace).await)
+        let (mut findings, services) = tokio::join!(
+            find_terminating_claims(&client, &set.namespace),
+            Box::pin(find_recreated_services(&client, &set.namespace)),
+        );
+        findings.extend(services);
+        Ok(findings)
     }
 
     fn endpoints(&self) -> Result<Vec<String>, Failure> {

@@ -1,25 +1,23 @@
 //! Subcommands for the Raft cluster: `member`, `leader` and `check`.
 
-use std::time::{Duration, Instant};
-
 use clap::{Args, Subcommand};
 use holdfast_api::host::HostPort;
 use holdfast_api::{Client, ClientError, v1};
 use tonic::Code;
 
-use super::arguments::ClientArguments;
+use super::arguments::{ClientArguments, ReadOptions};
 use super::output::{self, Json};
 use super::responses::Responses;
 use super::table::Table;
 use crate::failure::Failure;
-
-const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// See `holdfast member --help`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum MemberVerb {
     /// List the members of the Raft cluster
     List {
+        #[command(flatten)]
+        reading: ReadOptions,
         /// Print the table without its header line
         #[arg(long)]
         no_headers: bool,
@@ -95,9 +93,15 @@ pub enum LeaderVerb {
 /// Runs `member`.
 pub async fn run_member(arguments: &ClientArguments, verb: MemberVerb) -> Result<(), Failure> {
     let client = arguments.client().await?;
-    let with_headers = !matches!(verb, MemberVerb::List { no_headers: true });
+    let with_headers = !matches!(
+        verb,
+        MemberVerb::List {
+            no_headers: true,
+            ..
+        }
+    );
     let members = match verb {
-        MemberVerb::List { .. } => client.member_list(v1::MemberListRequest {}).await?,
+        MemberVerb::List { reading, .. } => fetch_members(&client, reading).await?,
         MemberVerb::Add(AddressArgs { name, address }) => {
             client
                 .member_add(v1::MemberAddRequest {
@@ -159,12 +163,38 @@ pub async fn run_member(arguments: &ClientArguments, verb: MemberVerb) -> Result
     output::print_lines(table.render(&table.column_widths(&[]), with_headers))
 }
 
+async fn fetch_members(
+    client: &Client,
+    reading: ReadOptions,
+) -> Result<v1::MemberListResponse, ClientError> {
+    let leader = if reading.stale {
+        let quorum = client.find_quorum().await;
+        quorum.and_then(|quorum| quorum.leader().map(str::to_owned))
+    } else {
+        Some(client.await_leader().await?)
+    };
+
+    let mut members = client.member_list(v1::MemberListRequest {}).await?;
+    forget_other_leaders(&mut members.items, leader.as_deref());
+    if leader.is_none() {
+        output::eprint_line("there is no leader, so this list may be out of date");
+    }
+    Ok(members)
+}
+
+/// COMPAT(0.7.0): a follower names its last leader until another is elected.
+pub fn forget_other_leaders(members: &mut [v1::Member], leader: Option<&str>) {
+    for member in members {
+        member.leader &= Some(member.name.as_str()) == leader;
+    }
+}
+
 /// Runs `leader`.
 pub async fn run_leader(arguments: &ClientArguments, verb: LeaderVerb) -> Result<(), Failure> {
     let client = arguments.client().await?;
     let answer = match verb {
         LeaderVerb::Show => v1::LeaderTransferResponse {
-            leader: await_leader(arguments, &client).await?,
+            leader: client.await_leader().await?,
         },
         LeaderVerb::Transfer { to } => {
             client
@@ -176,23 +206,6 @@ pub async fn run_leader(arguments: &ClientArguments, verb: LeaderVerb) -> Result
         output::print_line(answer.leader)
     } else {
         output::print_value(arguments.output, &Json::from_message(&answer))
-    }
-}
-
-async fn await_leader(arguments: &ClientArguments, client: &Client) -> Result<String, Failure> {
-    let deadline = Instant::now() + arguments.timeout;
-    loop {
-        let members = client.member_list(v1::MemberListRequest {}).await?.items;
-        if let Some(leader) = members.into_iter().find(|member| member.leader) {
-            return Ok(leader.name);
-        }
-        if Instant::now() >= deadline {
-            let waited = arguments.timeout.as_secs_f64();
-            return Err(Failure::Refused(format!(
-                "no leader was elected within {waited} s"
-            )));
-        }
-        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
     }
 }
 

@@ -169,27 +169,26 @@ pub async fn fetch(
     reading.fetch_all_pages(page).await
 }
 
-/// Asks the leader, and falls back to what any replica's ledger says.
+/// Asks the leader, and falls back to the ledger's assignments if the leader is not among the
+/// endpoints.
 async fn fetch_from_leader_or_ledger(
     arguments: &ClientArguments,
     client: &Client,
     mut request: v1::ListFloatingIpsRequest,
     reading: ReadOptions,
 ) -> Fetched<v1::FloatingIpStatus> {
-    let leader = gateway::leader_client(arguments, client, reading);
-    let error = match fetch(&leader, &request, reading).await {
-        Ok(fetched) => return Ok(fetched),
-        Err(error) => error,
-    };
-
-    // A linearizable read would need the leader too.
+    // This read comes first, because it is the one that waits through an election.
     request.is_ledger_only = true;
-    let fetched = fetch(client, &request, ReadOptions { stale: true }).await?;
-    output::eprint_line(format_args!(
-        "the leader did not say whether floating IPs work; showing assignments only, as {} last knew them: {error}",
-        fetched.0.served_by
-    ));
-    Ok(fetched)
+    let assignments = fetch(client, &request, reading).await?;
+
+    request.is_ledger_only = false;
+    let leader = gateway::leader_client(arguments, client, reading);
+    fetch(&leader, &request, reading).await.or_else(|error| {
+        output::eprint_line(format_args!(
+            "the leader did not say whether floating IPs work; showing assignments only: {error}"
+        ));
+        Ok(assignments)
+    })
 }
 
 /// The rows of one object, for a subcommand that has its own answer even without them.
@@ -228,11 +227,6 @@ pub async fn run(arguments: &ClientArguments, verb: FloatingVerb) -> Result<(), 
     let fetch = async |client: &Client| {
         let fetched =
             fetch_from_leader_or_ledger(arguments, client, request.clone(), options.reading).await;
-
-        // Without a leader, a linearizable check of the filters would only delay the answer.
-        let mut options = options;
-        options.reading.stale |=
-            matches!(&fetched, Ok((header, _)) if header.stale_by_ms.is_some());
         filters::check_filters_if_empty(client, &request.of, options, fetched).await
     };
     list_view::fetch_and_print(arguments, options, fetch).await

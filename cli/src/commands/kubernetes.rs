@@ -114,10 +114,10 @@ fn print_progress(it: &v1::KubernetesStatus, replica: &str) -> Result<(), Failur
     ];
     let phases = phases(&it.phase, &it.lanes) + &format_stale_watches(&it.watches);
     print_line(format_args!(
-        "kubernetes (mode {}) at {replica}: {phases}, {lag}; {}",
-        it.mode,
-        written.join(", ")
-    ))
+        "kubernetes (mode {}) at {replica}: {phases}, {lag}",
+        it.mode
+    ))?;
+    print_line(format_args!("  {}", written.join(", ")))
 }
 
 fn print_skipped(it: &v1::KubernetesStatus) -> Result<(), Failure> {

@@ -45,6 +45,7 @@ mod snapshot;
 mod source_port;
 mod status;
 mod table;
+mod verdict;
 mod watch;
 
 use clap::{Args, Subcommand};
@@ -136,6 +137,10 @@ Examples:
     Export(Client<export::ExportArgs>),
     /// Show controller health, nearly full pools and pending allocations
     ///
+    /// The first line is the verdict: `ok`, `degraded` or `no quorum`. Without a quorum, the command
+    /// prints what the replicas last knew, and exits with 3. It waits up to 5s for an election.
+    /// Warnings do not change the exit code.
+    ///
     /// Every endpoint is queried. The table is followed by the members, the pools that are at least
     /// 90% used, pending allocations, egress IPs without a Node, floating IPs that do not work, and
     /// the earliest certificate expiry. Warnings report a missing leader, full disks, a diverged
@@ -147,7 +152,7 @@ Examples:
     ///
     /// JSON output has no `header`. It lists the endpoints that did not respond under
     /// `unreachable`, and the floating IPs that do not work under `failingFloatingIps`.
-    /// `timeInDoubt` says whether the ledger's time may lag.
+    /// `timeInDoubt` says whether the ledger's time may lag, and `verdict` has the first line.
     #[command(after_long_help = "\
 Columns:
   LAG                committed log entries that the replica has not applied yet

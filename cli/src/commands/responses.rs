@@ -25,6 +25,12 @@ pub struct Responses<T> {
     pub failing_floating_ips: Option<Vec<Json>>,
     /// Whether the ledger's time may lag, for `status`. `None` if no replica has said.
     pub time_in_doubt: Option<bool>,
+    /// The first line of `status`, for its JSON and YAML output.
+    pub verdict: Option<String>,
+    /// The warnings of `status` that are in no response, for its JSON and YAML output.
+    pub warnings: Vec<String>,
+    /// The headers of the columns that the default table leaves out.
+    pub wide_columns: &'static [&'static str],
     clients: BTreeMap<String, Client>,
 }
 
@@ -106,9 +112,17 @@ impl<T: Message + Name> Responses<T> {
                 group: None,
                 failing_floating_ips: None,
                 time_in_doubt: None,
+                verdict: None,
+                warnings: Vec::new(),
+                wide_columns: &[],
                 clients: clients.into_iter().collect(),
             }),
         }
+    }
+
+    /// The number of endpoints that did not respond.
+    pub fn count_unreachable(&self) -> usize {
+        self.unreachable.len()
     }
 
     /// The client that has queried an endpoint.
@@ -135,6 +149,10 @@ impl<T: Message + Name> Responses<T> {
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
         struct Whole<'a> {
+            #[serde(skip_serializing_if = "Option::is_none")]
+            verdict: Option<&'a str>,
+            #[serde(skip_serializing_if = "<[_]>::is_empty")]
+            warnings: &'a [String],
             items: Vec<Item<'a>>,
             unreachable: &'a [UnreachableEndpoint],
             #[serde(skip_serializing_if = "Option::is_none")]
@@ -155,6 +173,8 @@ impl<T: Message + Name> Responses<T> {
                 })
                 .collect();
             let whole = Whole {
+                verdict: self.verdict.as_deref(),
+                warnings: &self.warnings,
                 items,
                 unreachable: &self.unreachable,
                 group: self.group.as_ref(),
@@ -168,7 +188,7 @@ impl<T: Message + Name> Responses<T> {
         self.answered
             .iter()
             .for_each(|(endpoint, answer)| table.push(line(endpoint, answer)));
-        output::print_lines(table)?;
+        output::print_lines(table.without_columns(self.wide_columns))?;
 
         for UnreachableEndpoint { endpoint, why } in &self.unreachable {
             output::eprint_line(format_args!("{endpoint} is unreachable: {why}"));

@@ -1,22 +1,28 @@
 //! `holdfast status`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytesize::ByteSize;
 use clap::Args;
+use holdfast_api::client::{Quorum, SILENT_WAIT};
 use holdfast_api::{ClientError, v1};
 use holdfast_server::wire::words::counted;
 
 use super::arguments::{ClientArguments, ReadOptions};
+use super::cluster::forget_other_leaders;
 use super::output::{self, Json};
 use super::responses::Responses;
+use super::verdict::Evidence;
 use super::{floating, kubernetes, overview};
 use crate::failure::{Failure, join_escaped_lines};
 
 /// How long `status` waits for the other endpoints once one has answered. A hanging endpoint costs
 /// this much.
 const GRACE: Duration = Duration::from_secs(3);
+/// How long `status` waits for an election. One that takes longer is what it has to report.
+const ELECTION_WAIT: Duration = Duration::from_secs(5);
+const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How many floating IPs that do not work are named without `--all`.
 const FAILING_LISTED_MAX: usize = 3;
 
@@ -33,6 +39,8 @@ const HEADERS: [&str; 11] = [
     "FREE DISK",
     "CLUSTER-VERSION",
 ];
+/// With these, the table would not fit 120 columns.
+const WIDE_COLUMNS: [&str; 2] = ["ENDPOINT", "SNAPSHOT"];
 
 type Statuses = Responses<v1::StatusResponse>;
 
@@ -46,19 +54,31 @@ pub struct StatusArgs {
 
 /// Runs the subcommand.
 pub async fn run(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Failure> {
-    let mut statuses = Responses::query_all_with_grace(GRACE, arguments, async |client| {
-        client.status(v1::StatusRequest {}).await
-    })
-    .await?;
+    let (mut statuses, quorum) = fetch_statuses(arguments).await?;
+    statuses.wide_columns = &WIDE_COLUMNS;
 
     let clusters = group_by_cluster(&statuses);
     if clusters.len() > 1 {
+        let verdict = format!("split: the endpoints belong to {} clusters", clusters.len());
+        if arguments.is_table_output() {
+            output::print_line(&verdict)?;
+        }
+        statuses.verdict = Some(verdict);
         print_replicas(arguments, &statuses)?;
+
         let clusters = clusters.into_iter().collect();
         return Err(ClientError::SeveralClusters { clusters }.into());
     }
 
+    for (_, status) in &mut statuses.answered {
+        forget_other_leaders(&mut status.members, quorum.leader());
+        status
+            .leader
+            .take_if(|name| Some(name.as_str()) != quorum.leader());
+    }
+
     statuses.time_in_doubt = fetch_time_in_doubt(&statuses).await;
+    statuses.warnings = collect_own_warnings(arguments, &statuses).await?;
     let floating_ips = fetch_floating_ips(&statuses).await;
     if !floating_ips.is_empty() && is_floating_state_unknown(&statuses) {
         output::eprint_line(
@@ -66,38 +86,126 @@ pub async fn run(arguments: &ClientArguments, args: StatusArgs) -> Result<(), Fa
         );
     }
 
-    if !arguments.is_table_output() {
+    let evidence = Evidence {
+        quorum: &quorum,
+        replicas: statuses.answered.iter().map(|(_, status)| status).collect(),
+        unreachable_endpoints: statuses.count_unreachable(),
+        floating_ips: &floating_ips,
+        own_warnings: statuses.warnings.len(),
+    };
+    let verdict = evidence.format_verdict();
+
+    if arguments.is_table_output() {
+        output::print_line(verdict)?;
+        print_text(arguments, &statuses, &quorum, &floating_ips, args)?;
+    } else {
         let failing = floating_ips.iter().filter(|ip| floating::is_failing(ip));
         let failing: Vec<_> = failing.map(Json::from_message).collect();
 
         // An empty list claims that all work.
-        let is_known = !floating_ips.is_empty() && !is_floating_state_unknown(&statuses);
+        let is_known = !floating_ips.is_empty()
+            && quorum.leader().is_some()
+            && !is_floating_state_unknown(&statuses);
         statuses.failing_floating_ips = (is_known || !failing.is_empty()).then_some(failing);
-        return print_replicas(arguments, &statuses);
+        statuses.verdict = Some(verdict);
+        print_replicas(arguments, &statuses)?;
     }
 
-    let mut ids = statuses.answered.iter().map(|(_, it)| &it.cluster_id);
+    if quorum.leader().is_none() {
+        let tried = Vec::new();
+        return Err(ClientError::NoQuorum { quorum, tried }.into());
+    }
+    Ok(())
+}
+
+/// Asks every endpoint, and again while a leader may be about to be elected.
+async fn fetch_statuses(arguments: &ClientArguments) -> Result<(Statuses, Quorum), Failure> {
+    let began = Instant::now();
+    let wait = ELECTION_WAIT.min(arguments.timeout);
+    let mut is_wait_reported = false;
+
+    loop {
+        let statuses = Responses::query_all_with_grace(GRACE, arguments, async |client| {
+            client.status(v1::StatusRequest {}).await
+        })
+        .await?;
+        let quorum = judge_quorum(&statuses).await;
+
+        let is_settled = matches!(quorum, Quorum::Led { .. } | Quorum::Lost { .. });
+        if is_settled || began.elapsed() >= wait {
+            return Ok((statuses, quorum));
+        }
+
+        if began.elapsed() >= SILENT_WAIT && !is_wait_reported {
+            output::eprint_line(format_args!(
+                "waiting up to {wait:?} for a leader ({quorum})"
+            ));
+            is_wait_reported = true;
+        }
+        tokio::time::sleep(ELECTION_POLL_INTERVAL).await;
+    }
+}
+
+async fn judge_quorum(statuses: &Statuses) -> Quorum {
+    let answered = &statuses.answered;
+    let lists: Vec<_> = answered
+        .iter()
+        .map(|(_, status)| &*status.members)
+        .collect();
+    let quorum = Quorum::from_member_lists(&lists, lists.len() + statuses.count_unreachable());
+    if quorum.leader().is_some() {
+        return quorum;
+    }
+
+    // The leader need not be among the endpoints.
+    for (endpoint, status) in answered {
+        if status.leader.is_some()
+            && let Some(led @ Quorum::Led { .. }) = statuses.client(endpoint).find_quorum().await
+            && led.leader() == status.leader.as_deref()
+        {
+            return led;
+        }
+    }
+    quorum
+}
+
+/// Prints all that follows the verdict.
+fn print_text(
+    arguments: &ClientArguments,
+    statuses: &Statuses,
+    quorum: &Quorum,
+    floating_ips: &[v1::FloatingIpStatus],
+    args: StatusArgs,
+) -> Result<(), Failure> {
+    let mut ids = statuses
+        .answered
+        .iter()
+        .map(|(_, status)| &status.cluster_id);
     let id = ids.find(|id| !id.is_empty());
     let id = id.map_or("not formed yet", String::as_str);
     output::print_line(format_args!("cluster {id}"))?;
 
-    print_replicas(arguments, &statuses)?;
-    print_versions(&statuses)?;
-    print_certificate_expiry(&statuses)?;
-    if let Some((_, newest)) = find_newest(&statuses) {
-        print_summary(newest, &floating_ips, args)?;
+    print_replicas(arguments, statuses)?;
+    print_versions(statuses)?;
+    print_certificate_expiry(statuses)?;
+
+    if let Some((_, newest)) = find_newest(statuses) {
+        if quorum.leader().is_none() {
+            output::print_line(format_args!(
+                "the rest may be out of date: it is what {} last knew",
+                newest.name
+            ))?;
+        }
+        print_summary(newest, floating_ips, args)?;
     }
 
-    if statuses.time_in_doubt == Some(true) {
-        output::print_line(
-            "warning: the ledger's time is in doubt, because no majority of the replicas' clocks \
-             confirms it; cool-downs and retentions may end late: start all replicas, and correct their clocks",
-        )?;
-    }
     for (_, status) in &statuses.answered {
         print_problems(status, args)?;
     }
-    warn_of_terminating_claims(arguments, &statuses.answered).await
+    for warning in &statuses.warnings {
+        output::print_line(format_args!("warning: {warning}"))?;
+    }
+    Ok(())
 }
 
 /// The endpoints of each Raft cluster.
@@ -121,7 +229,8 @@ fn find_newest(statuses: &Statuses) -> Option<&(String, v1::StatusResponse)> {
 fn find_working_leader(statuses: &Statuses) -> Option<&(String, v1::StatusResponse)> {
     statuses.answered.iter().find(|(_, status)| {
         let bridge = status.kubernetes.as_ref();
-        bridge.is_some_and(|bridge| bridge.phase == "working")
+        let is_leader = status.leader.as_ref() == Some(&status.name);
+        is_leader && bridge.is_some_and(|bridge| bridge.phase == "working")
     })
 }
 
@@ -272,17 +381,30 @@ fn print_problems(status: &v1::StatusResponse, args: StatusArgs) -> Result<(), F
     Ok(())
 }
 
-/// Replicas without self-repair do not report such PVCs themselves.
-async fn warn_of_terminating_claims(
+/// The warnings that are in no replica's status.
+async fn collect_own_warnings(
     arguments: &ClientArguments,
-    statuses: &[(String, v1::StatusResponse)],
-) -> Result<(), Failure> {
-    for finding in arguments.find_terminating_claims().await? {
-        let mut warnings = statuses.iter().flat_map(|(_, status)| &status.warnings);
-        if !warnings.any(|warning| warning.contains(&finding.found)) {
+    statuses: &Statuses,
+) -> Result<Vec<String>, Failure> {
+    let mut own = Vec::new();
+    if statuses.time_in_doubt == Some(true) {
+        own.push(
+            "the ledger's time is in doubt, because no majority of the replicas' clocks confirms it; \
+             cool-downs and retentions may end late: start all replicas, and correct their clocks"
+                .to_owned(),
+        );
+    }
+
+    for finding in arguments.inspect_install().await? {
+        // Replicas with self-repair report a terminating PVC themselves.
+        let mut reported = statuses
+            .answered
+            .iter()
+            .flat_map(|(_, status)| &status.warnings);
+        if !reported.any(|warning| warning.contains(&finding.found)) {
             let remedy = finding.todo.unwrap_or_default();
-            output::print_line(format_args!("warning: {}; {remedy}", finding.found))?;
+            own.push(format!("{}; {remedy}", finding.found));
         }
     }
-    Ok(())
+    Ok(own)
 }

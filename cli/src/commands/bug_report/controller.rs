@@ -1,6 +1,7 @@
 //! The parts of a report that the replicas provide. All need only the viewer role.
 
 use futures::future::join_all;
+use holdfast_api::client::Quorum;
 use holdfast_api::{Client, v1};
 
 use super::part::Part;
@@ -59,10 +60,15 @@ pub(super) async fn collect(arguments: &ClientArguments) -> Result<Vec<Part>, Fa
         let client = gateway::leader_client(arguments, client, ReadOptions::default());
         parts.extend(Box::pin(read_live_state(&client)).await);
     } else {
-        parts.push(report_missing(
-            "controller/leader",
-            "no leader is reachable".to_owned(),
-        ));
+        let lists: Vec<_> = reachable
+            .iter()
+            .map(|(_, status)| &*status.members)
+            .collect();
+        let why = match Quorum::from_member_lists(&lists, clients.len()) {
+            lost @ Quorum::Lost { .. } => format!("no leader is reachable ({lost})"),
+            _ => "no leader is reachable".to_owned(),
+        };
+        parts.push(report_missing("controller/leader", why));
     }
 
     Ok(parts)

@@ -192,11 +192,8 @@ impl Harness {
     ) -> Value {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let status = self
-                .group
-                .holdfast(&["status", "-o", "json"])
-                .expect(0)
-                .json();
+            // The exit code is 3 until there is a leader.
+            let status = self.group.holdfast(&["status", "-o", "json"]).json();
             let replicas = status["items"].as_array().expect("a list");
             // A replica may not know yet that it no longer leads.
             let in_phase = replicas

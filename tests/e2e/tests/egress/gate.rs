@@ -17,8 +17,8 @@ use crate::parties::add_rule;
 /// Longer than a new leader needs to publish its first status.
 const WATCH_TIME: Duration = Duration::from_secs(4);
 
-fn list_states(lab: &Lab) -> Vec<String> {
-    let rows = lab.replicas.items("floating list");
+fn list_states(lab: &Lab, command: &str) -> Vec<String> {
+    let rows = lab.replicas.items(command);
     let states = rows.iter().map(|row| row["state"].as_str().unwrap());
     states.map(str::to_owned).collect()
 }
@@ -28,7 +28,7 @@ fn expect_steady(lab: &Lab, is_hosted: bool) {
     let end = Instant::now() + WATCH_TIME;
     while Instant::now() < end {
         let hosted = read_hosted(lab);
-        let states = list_states(lab);
+        let states = list_states(lab, "floating list");
 
         assert_eq!(hosted["status"] == "True", is_hosted, "{hosted}");
         if is_hosted {
@@ -117,6 +117,6 @@ pub fn a_dead_node_is_named_with_its_remedy(lab: &mut Lab) {
     let leader = lab.replicas.group.leader();
     lab.replicas.kill(leader);
     lab.replicas.kill((leader + 1) % 3);
-    assert_eq!(list_states(lab), ["Assigned"; 2]);
+    assert_eq!(list_states(lab, "floating list --stale"), ["Assigned"; 2]);
     lab.revive();
 }
