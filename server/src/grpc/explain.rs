@@ -326,7 +326,7 @@ fn explain_reservation(ledger: &Ledger, id: &StatefulSetId) -> Option<v1::Explan
         format_blocks(&shown, u32::try_from(former).unwrap_or(u32::MAX))
     );
     if row.spec.is_some() {
-        text = format!("{text}, and {}", describe_wait(shown.waiting.as_ref()));
+        text = format!("{text}; it {}", describe_wait(shown.waiting.as_ref()));
     }
     for (state, ordinals) in views::count_by_retention(ledger, id, row)
         .iter()

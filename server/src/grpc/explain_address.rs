@@ -38,11 +38,11 @@ pub fn new_explanation(
     }
 }
 
-/// `has been waiting since revision 7: no pool has enough IPv4 addresses; ...`.
+/// `has been waiting since revision 7; no pool has enough IPv4 addresses; ...`.
 pub fn describe_wait(wait: Option<&v1::Wait>) -> String {
     wait.map_or("is not waiting for anything".to_owned(), |wait| {
         format!(
-            "has been waiting since revision {}: {}",
+            "has been waiting since revision {}; {}",
             wait.since_revision, wait.text
         )
     })
@@ -91,7 +91,7 @@ pub fn explain_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
 fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::Explanation {
     let held = views::encode_held_address(ledger, address, row);
     let mut text = format!(
-        "in {} is held by {} since {}, revision {}",
+        "in {} is held by {}; it has been held since {}, revision {}",
         held.pool, row.holder, held.since, held.revision
     );
     if let Some(pod) = &held.pod {
@@ -245,12 +245,12 @@ fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> Str
             Some(_) if row.strict => {
                 format!("in {pool} is {state}; `holdfast set-aside release {address}` frees it")
             }
-            Some(_) => format!("in {pool} is free, but {state}: {last}"),
+            Some(_) => format!("in {pool} is free, but {state}; {last}"),
         };
     }
     if let Some(row) = ledger.find_remembered_owner(address) {
         return format!(
-            "in {pool} is free, and remembered for {} until {}: others get it only if the pool cannot serve them as well otherwise",
+            "in {pool} is free, and remembered for {} until {}; others get it only if the pool cannot serve them as well otherwise",
             row.owner,
             time(row.until())
         );
@@ -263,12 +263,12 @@ fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> Str
             .any(|range| range.contains(address))
     };
     match ledger.naming(pool).find(keeps) {
-        Some(id) => format!("in {pool} is free, and is headroom of StatefulSet {id}: {last}"),
+        Some(id) => format!("in {pool} is free, and is headroom of StatefulSet {id}; {last}"),
         None => format!("in {pool} is free"),
     }
 }
 
-/// `set aside for bank until TIME (restore: its owner was missing after a restore)`.
+/// `set aside for bank until TIME (restore); its owner was missing after a restore`.
 fn describe_set_aside(ledger: &Ledger, address: IpAddr, row: &CoolingRow) -> String {
     let reason = ledger
         .tables()
@@ -277,13 +277,13 @@ fn describe_set_aside(ledger: &Ledger, address: IpAddr, row: &CoolingRow) -> Str
     let owner = &row.former;
     match row.until {
         Some(until) => format!(
-            "set aside for {owner} until {} ({}: {})",
+            "set aside for {owner} until {} ({}); {}",
             time(until),
             reason.name(),
             reason.describe()
         ),
         None => format!(
-            "set aside for {owner} ({}), because {}",
+            "set aside for {owner} ({}); {}",
             reason.name(),
             describe_users(ledger, address).unwrap_or_default()
         ),
@@ -295,7 +295,7 @@ fn describe_set_aside(ledger: &Ledger, address: IpAddr, row: &CoolingRow) -> Str
 pub fn describe_users(ledger: &Ledger, address: IpAddr) -> Option<String> {
     let attached = ledger.attachments_of(address).map(|(id, row)| {
         let ends = if is_pod_gone(ledger, &row.pod, address) {
-            ", and that Pod is deleted or finished; the attachment is released when the Node's agent reports that the \
+            "; that Pod is deleted or finished; the attachment is released when the Node's agent reports that the \
              sandbox is gone, or when the Node is deleted, out of service or fenced"
         } else {
             ""

@@ -158,7 +158,7 @@ async fn an_address_whose_attachments_outlive_their_pod_is_explained_counted_and
     .await;
     let told = explain(&served, "10.0.0.10").await.remove(0).text;
     assert!(
-        ["is set aside", "because it is attached", "fenced"]
+        ["is set aside", "; it is attached", "fenced"]
             .iter()
             .all(|text| told.contains(text)),
         "{told}"

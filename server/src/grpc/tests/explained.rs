@@ -112,7 +112,7 @@ async fn everything_is_found_by_its_name() {
         (
             "10.0.0.10",
             "Address",
-            "in IPPool p is held by StatefulSet default/web ordinal 0 since",
+            "in IPPool p is held by StatefulSet default/web ordinal 0; it has been held since",
         ),
         ("10.0.0.10", "Address", "its Pod is default/web-0"),
         (
@@ -121,7 +121,11 @@ async fn everything_is_found_by_its_name() {
             "in IPPool p is free, and is headroom of StatefulSet default/web",
         ),
         ("10.0.0.14", "Address", "is held by Pod default/alone"),
-        ("10.0.0.15", "Address", "is held by vm since"),
+        (
+            "10.0.0.15",
+            "Address",
+            "is held by vm; it has been held since",
+        ),
         ("10.0.0.19", "Address", "10.0.0.19 in IPPool p is free"),
         (
             "10.0.2.10",
@@ -133,7 +137,11 @@ async fn everything_is_found_by_its_name() {
             "Address",
             "in IPPool strict is set aside for late until",
         ),
-        ("198.51.100.1", "Address", "is held by Egress out since"),
+        (
+            "198.51.100.1",
+            "Address",
+            "is held by Egress out; it has been held since",
+        ),
         ("198.51.100.1", "Address", "it is on Node a since revision"),
         ("192.0.2.1", "Address", "192.0.2.1 is in no pool"),
         (
@@ -144,12 +152,12 @@ async fn everything_is_found_by_its_name() {
         (
             "default/web",
             "StatefulSet",
-            "is Granted: it holds 2 addresses (10.0.0.10-11), and is not waiting",
+            "is Granted: it holds 2 addresses (10.0.0.10-11); it is not waiting",
         ),
         (
             "large",
             "StatefulSet",
-            "is Pending: it holds no address, and has been waiting since revision",
+            "is Pending: it holds no address; it has been waiting since revision",
         ),
         (
             "default/web-0",
@@ -408,7 +416,7 @@ async fn a_retained_address_shows_its_expiry() {
             ("10.0.0.10", "the ordinal is retained until 1970-01-08T"),
             (
                 "default/scaled",
-                "and is not waiting for anything; 1 ordinal is not wanted: retained",
+                "it is not waiting for anything; 1 ordinal is not wanted: retained",
             ),
             ("10.0.0.11", "the ordinal is not wanted: retained"),
         ],
@@ -449,11 +457,11 @@ async fn previous_addresses_and_many_blocks_are_counted() {
             ("default/wide", "it holds 12 addresses (10.0.1.2, "),
             (
                 "default/wide",
-                "10.0.1.20 and 2 more blocks), and is not waiting for anything",
+                "10.0.1.20 and 2 more blocks); it is not waiting for anything",
             ),
             (
                 "default/moves",
-                "it holds 1 address (10.0.2.10) and 1 previous address, and is not waiting for anything",
+                "it holds 1 address (10.0.2.10) and 1 previous address; it is not waiting for anything",
             ),
         ],
     )
