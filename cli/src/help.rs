@@ -41,6 +41,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "certs",
             "init-volume",
             "completion",
+            "options",
             "version",
         ],
     ),

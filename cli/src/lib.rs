@@ -8,6 +8,7 @@
 //! | `agent_removal` | cleans up a Node whose agent stops for good |
 //! | `command_line` | rules for all flags and variables, and tips for usage errors |
 //! | `help` | the top-level help, with subcommands grouped by task |
+//! | `connection_help` | the connection flags, which the help shows only once |
 //! | `plugin` | the binary as `kubectl holdfast` |
 //! | `failure` | errors and exit codes |
 
@@ -15,6 +16,7 @@ mod agent;
 mod agent_removal;
 mod command_line;
 mod commands;
+mod connection_help;
 mod dev;
 mod failure;
 mod help;
@@ -69,6 +71,8 @@ enum Verb {
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
+    /// List the flags that select a controller and authenticate to it
+    Options,
     /// Print the version and the commit of this binary
     ///
     /// `holdfast status` shows those of the replicas.
@@ -79,6 +83,7 @@ enum Verb {
 /// plugin.
 pub fn command() -> clap::Command {
     let command = command_line::checked(Holdfast::command());
+    let command = connection_help::point_to_connection_flags(command);
     if plugin::is_plugin() {
         help::with_grouped_help(
             plugin::adapt_help_for_kubectl(command, commands::EXPLAIN_USAGE),
@@ -97,6 +102,9 @@ async fn run(verb: Option<Verb>) -> Result<(), Failure> {
         Some(Verb::Agent(args)) => agent::run(*args).await,
         Some(Verb::Dev(args)) => dev::run(args).await,
         Some(Verb::Certs(args)) => commands::certs::run(*args).await,
+        Some(Verb::Options) => {
+            commands::print_lines(connection_help::describe_connection_flags().trim_end())
+        }
         Some(Verb::Version) => {
             commands::print_lines(Holdfast::command().render_version().trim_end())
         }

@@ -15,7 +15,7 @@ fn dev_once(more: &[&str]) -> Ran {
 
 #[test]
 fn the_examples_show_blocks_waits_and_egresses_without_a_node() {
-    let ran = dev_once(&[]).expect(0);
+    let ran = dev_once(&["-o", "wide"]).expect(0);
     let postgres = ran.line("shop/postgres");
     assert!(
         postgres.contains("Granted") && postgres.contains("10.20.0.10-12, fd00:20::2-4"),
@@ -26,9 +26,10 @@ fn the_examples_show_blocks_waits_and_egresses_without_a_node() {
         kafka.contains(" 10.20.0.13-16 ") && kafka.contains(" 10.20.0.17-18 "),
         "a block and its headroom: {kafka}"
     );
-    let redis = ran.line("cache/redis");
+    let redis = ran.line("cache/redis  ");
     assert!(redis.contains("Pending"), "{redis}");
-    let wait = ran.line("cache/redis waits");
+    ran.line("cache/redis waits");
+    let wait = ran.line("  IPPool cache-v4");
     assert!(
         wait.contains("12 needed, 16 free, largest free run 8"),
         "{wait}"

@@ -286,3 +286,25 @@ async fn the_ledger_service_has_a_dry_run_too() {
     }
     assert_eq!(refused, [false, true]);
 }
+
+#[test]
+fn every_dry_run_says_first_that_it_is_one() {
+    let dev = start();
+    let files = manifests(&text(&[stateful_set("new", 2)]));
+    let apply = format!("apply -f {}", files.path().display());
+
+    for line in [
+        &apply,
+        "drain a",
+        "undrain a",
+        "pin e1 c",
+        "unpin e1",
+        "rebalance",
+        "settings set --policy spread",
+        "set-aside release --all",
+    ] {
+        let words: Vec<&str> = line.split(' ').chain(["--dry-run"]).collect();
+        let ran = dev.holdfast(&words).expect(0);
+        assert!(ran.out.starts_with("dry run at revision "), "{ran:#?}");
+    }
+}

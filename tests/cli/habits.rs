@@ -10,7 +10,7 @@ fn kubectl_and_etcdctl_syntax_works_or_gets_a_tip() {
     let grants = holdfast("grant list").expect(0).out;
     let before = format!("--endpoints {} -o wide pool list", dev.endpoints[0]);
     for (habit, plain) in [
-        (before.as_str(), "pool list"),
+        (before.as_str(), "pool list -o wide"),
         ("grant ls --pool pods-v4", "grant list --pool pods-v4"),
         (
             "grant --pool pods-v4 --timeout 1m30s list",
@@ -84,7 +84,7 @@ fn kubectl_and_etcdctl_syntax_works_or_gets_a_tip() {
 }
 
 #[test]
-fn the_size_of_a_large_pool_is_exact() {
+fn a_large_pool_is_listed_with_bounds_and_mapped_with_its_exact_size() {
     let pool = holdfast_test_support::manifests(
         "apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {name: p}\nspec:\n  \
          ipRanges: [{start: 'fd00::1', end: 'fd00::ffff:ffff:ffff:ffff'}]\n  nodeSelector: {}\n",
@@ -93,16 +93,12 @@ fn the_size_of_a_large_pool_is_exact() {
     dev.holdfast(&["grant", "vm", "--pool", "p"]).expect(0);
     let listed = dev.holdfast(&["pool", "list"]).expect(0);
     let cells: Vec<&str> = listed.line("ExternalIPPool").split_whitespace().collect();
-    assert_eq!(
-        cells[2..7],
-        [
-            &u64::MAX.to_string(),
-            "1",
-            "0",
-            &(u64::MAX - 1).to_string(),
-            "2^53+"
-        ]
-    );
+    assert_eq!(cells[2..7], ["2^53+", "1", "0", "2^53+", "2^53+"]);
+
+    let map = dev.holdfast(&["pool", "map", "p"]).expect(0);
+    map.line(&format!("ExternalIPPool p: {} addresses", u64::MAX));
+    assert!(map.line("fd00::1 ").contains(" A·"), "{map:#?}");
+    assert!(map.out.lines().count() < 10, "{map:#?}");
 }
 
 #[test]

@@ -164,3 +164,25 @@ fn the_help_lists_the_checks_of_clusters_and_of_nodes() {
         assert!(names.iter().all(|name| help.contains(*name)), "{help}");
     }
 }
+
+#[test]
+fn a_subcommands_help_points_to_the_connection_flags() {
+    let options = holdfast(&["options"]).expect(0).out;
+    let flags = ["--endpoints <", "--token-file <", "--kubeconfig <"];
+    assert!(flags.iter().all(|flag| options.contains(flag)), "{options}");
+
+    for line in ["floating list --help", "drain -h", "snapshot save --help"] {
+        let help = holdfast(&line.split(' ').collect::<Vec<_>>()).expect(0).out;
+        assert!(!flags.iter().any(|flag| help.contains(flag)), "{help}");
+        assert!(
+            help.contains("--output <") && help.contains("`holdfast options`"),
+            "{help}"
+        );
+    }
+
+    // These flags only have the same names.
+    for (verb, own) in [("agent", "--endpoints <"), ("preflight", "--kubeconfig <")] {
+        let help = holdfast(&[verb, "--help"]).expect(0).out;
+        assert!(help.contains(own), "{help}");
+    }
+}

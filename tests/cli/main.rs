@@ -41,3 +41,4 @@ mod values;
 mod verbs;
 mod views;
 mod watch;
+mod widths;

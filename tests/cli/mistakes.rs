@@ -142,7 +142,7 @@ fn a_command_that_misses_its_object_leads_to_one_that_finds_it() {
 }
 
 #[test]
-fn dev_leads_with_floating_ips_and_omits_empty_tables() {
+fn dev_ends_with_floating_ips_and_omits_empty_tables() {
     let once = |path| {
         run(command().arg("dev").arg(path).arg("--once"))
             .expect(0)
@@ -150,7 +150,8 @@ fn dev_leads_with_floating_ips_and_omits_empty_tables() {
     };
 
     let of_examples = once(examples());
-    assert_eq!(of_examples.lines().nth(2), Some("FLOATING IPS"));
+    let (_, last) = of_examples.trim_end().rsplit_once("\n\n").expect("tables");
+    assert!(last.starts_with("FLOATING IPS\n"), "{of_examples}");
     assert!(of_examples.contains("on purpose"), "{of_examples}");
 
     let files = manifests(&MANIFEST.replace("replicas: 3", "replicas: 30"));

@@ -138,11 +138,14 @@ fn the_status_and_the_charts_fit_one_screen() {
         "{status:#?}"
     );
     let map = dev.holdfast(&["pool", "map", "pods-v4"]).expect(0);
-    assert_eq!(map.out.lines().count(), 3, "{map:#?}");
+    assert!(
+        map.line("B ").ends_with(" 4      StatefulSet shop/kafka"),
+        "{map:#?}"
+    );
     assert!(map.line("IPPool pods-v4").contains(" 7 used"), "{map:#?}");
     assert!(
         map.line("10.20.0.10")
-            .ends_with(&format!(" {}{}", "█".repeat(7), "·".repeat(25))),
+            .ends_with(&format!(" AAABBBB++{}", "·".repeat(23))),
         "{map:#?}"
     );
     dev.holdfast(&["pool", "map", "none"]).expect(1);
@@ -312,7 +315,10 @@ fn a_named_owner_gets_one_address_and_a_history() {
             .out
             .contains("no named owner of that name exists")
     );
-    let history = dev.holdfast(&["history", "--owner", "vm"]).expect(0).out;
+    let history = dev
+        .holdfast(&["history", "--owner", "vm", "-o", "wide"])
+        .expect(0)
+        .out;
     assert!(
         history.contains("Grant vm by api") && history.contains("ReleaseGrant vm by api"),
         "{history}"

@@ -273,17 +273,19 @@ fn check_counts(cluster: &LocalCluster) {
         );
 
         let map = cluster.holdfast(&["pool", "map", name]).expect(0).out;
-        let cells = |cell: char| {
-            map.lines()
-                .skip(2)
-                .map(|line| line.matches(cell).count() as u64)
-                .sum::<u64>()
+        let cells = |is_counted: fn(char) -> bool| {
+            let lines = map.lines().skip(2).take_while(|line| !line.is_empty());
+            lines.flat_map(|line| line.matches(is_counted)).count() as u64
         };
         assert!(
             map.starts_with(&format!("{kind} {name}: {total} address")),
             "{pool}\n{map}"
         );
-        assert_eq!([cells('█'), cells('·')], [used, free], "{pool}\n{map}");
+        let drawn = [
+            cells(|cell| cell.is_ascii_uppercase()),
+            cells(|cell| "·+".contains(cell)),
+        ];
+        assert_eq!(drawn, [used, free], "{pool}\n{map}");
     }
     let sum = |words: &[&str], field: &str| {
         list(cluster, words)

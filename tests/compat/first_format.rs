@@ -134,15 +134,17 @@ fn check_migrated_data(data: &Path) {
     let answers = fs::read_to_string(recorded("answers.txt")).expect("it is recorded");
     for answer in answers.split("$ holdfast ").skip(1) {
         let (words, table) = answer.split_once('\n').expect("a command and its output");
-        let now = rows(&ask(words));
+        let now = rows(&ask(&format!("{words} -o wide")));
         let then = rows(&table.replace("PutEgress", "Apply Egress"));
         assert_eq!(now.len(), then.len(), "{words}: {now:?}");
         for (now, then) in now.iter().zip(&then) {
             // Tables have gained columns, a cool-down has ended since, and reasons are worded
             // differently.
             let is_kept = |column: usize| match words {
-                // The largest free run of a /64 is now shown as `2^53+`.
-                "pool list" => column != 6 && (column != 5 || then[1] != "pods-v6"),
+                // The size, free IPs and largest free run of a /64 are now shown as `2^53+`.
+                "pool list" => {
+                    column != 6 && (![2, 4, 5].contains(&column) || then[1] != "pods-v6")
+                }
                 "egress list" => column < 5,
                 _ => true,
             };

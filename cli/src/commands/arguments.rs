@@ -89,16 +89,9 @@ pub struct ClientArguments {
         requires = "certificate_authority"
     )]
     pub token_file: Option<PathBuf>,
-    /// Output format
-    #[arg(
-        short,
-        long,
-        value_enum,
-        default_value_t,
-        global = true,
-        help_heading = "Client"
-    )]
-    #[arg(hide_possible_values = true, value_name = "table|json|yaml")]
+    /// Output format; wide adds columns to a table
+    #[arg(short, long, value_enum, default_value_t, global = true)]
+    #[arg(hide_possible_values = true, value_name = "table|wide|json|yaml")]
     pub output: Format,
     /// Connect to this controller StatefulSet by port-forwarding through the API server [default:
     /// holdfast/holdfast]
@@ -301,7 +294,12 @@ impl ClientArguments {
     }
 
     pub fn is_table_output(&self) -> bool {
-        self.output == Format::Table
+        self.output.is_table()
+    }
+
+    /// Whether tables show all their columns.
+    pub fn is_wide(&self) -> bool {
+        self.output == Format::Wide
     }
 }
 

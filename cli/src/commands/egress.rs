@@ -31,8 +31,12 @@ Columns:
 
 With the Egress gateway:
   ASSIGNED      the Node that the ledger assigned; replaces NODE, and is what --node matches
-  PROGRAMMED    the Node that hosts the IP now, and SINCE when
-  PACKETS       packets sent from the IP since that Node took it over
+  PROGRAMMED    the Node that hosts the IP now
+
+With the Egress gateway and -o wide:
+  POOL          the ExternalIPPool of the IP
+  SINCE         when that Node took the IP over
+  PACKETS       packets sent from the IP since then
   PODS          scheduled, non-terminated Pods that use the Egress; unknown until Pods are listed")]
     List {
         /// Only Egresses with an IP assigned to this Node
@@ -140,6 +144,8 @@ impl ListView for RealisedEgress {
         "WHY",
         "PODS",
     ];
+    const USUAL_HEADERS: &'static [&'static str] =
+        &["EGRESS", "IP", "ASSIGNED", "STATE", "PROGRAMMED", "WHY"];
     const VOLATILE_COLUMN: Option<&'static str> = Some("PACKETS");
     const VOLATILE_FIELDS: &'static [&'static str] = &["packets", "bytes"];
     const REFRESH: Option<Duration> = Some(gateway::REFRESH);
@@ -246,6 +252,7 @@ pub async fn run(arguments: &ClientArguments, verb: EgressVerb) -> Result<(), Fa
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::{Format, build_table};
 
     #[test]
     fn each_egress_ip_shows_its_hosting_node_or_why_it_has_none() {
@@ -338,6 +345,11 @@ mod tests {
             shown[0].rows()[0][5..9].join("|"),
             "a||0|the tunnel is down"
         );
+
+        let expected = "\
+EGRESS   IP    ASSIGNED   STATE   PROGRAMMED   WHY
+web      ::1   -          -       a            the tunnel is down";
+        assert_eq!(build_table(&shown, Format::Table).to_string(), expected);
     }
 
     #[test]

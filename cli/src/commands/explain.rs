@@ -8,8 +8,9 @@ use holdfast_server::wire::words::counted;
 use serde_json::json;
 
 use super::arguments::{ClientArguments, ReadOptions};
+use super::facts::list_facts;
 use super::names::{Namespaced, parse_address, parse_object_name, qualify_name, reference};
-use super::output::{self, Items, Json, ToJson};
+use super::output::{self, Format, Items, Json, ToJson};
 use super::queries::fetch_explanations;
 use super::table::Table;
 use super::{floating, gateway, list_view, pod_egress, source_port};
@@ -89,10 +90,10 @@ impl Explained {
         self.floating_ips = ips;
     }
 
-    fn render(&self, to: Option<IpAddr>) -> String {
-        let mut parts = vec![format_explanation(&self.ledger)];
+    fn render(&self, to: Option<IpAddr>, format: Format) -> String {
+        let mut parts = vec![format_explanation(&self.ledger, format)];
         if !self.floating_ips.is_empty() {
-            parts.push(list_view::build_table(&self.floating_ips).to_string());
+            parts.push(list_view::build_table(&self.floating_ips, format).to_string());
         }
         if let Some(egress) = &self.egress {
             parts.push(pod_egress::format_pod_egress(egress, to));
@@ -114,8 +115,8 @@ impl ToJson for Explained {
     }
 }
 
-pub fn format_explanation(it: &v1::Explanation) -> String {
-    let mut text = holdfast_api::escape::line(&it.text);
+pub fn format_explanation(it: &v1::Explanation, format: Format) -> String {
+    let mut text = list_facts(&it.text);
     if !it.nodes.is_empty() {
         let mut table = Table::new(&["  NODE", "ANSWER"]);
         it.nodes
@@ -123,10 +124,10 @@ pub fn format_explanation(it: &v1::Explanation) -> String {
             .for_each(|it| table.push(vec![format!("  {}", it.node), it.answer.clone()]));
         text = format!("{text}\n{table}");
     } else if !it.pools.is_empty() {
-        text = format!("{text}\n{}", list_view::build_table(&it.pools));
+        text = format!("{text}\n{}", list_view::build_table(&it.pools, format));
     }
     if !it.addresses.is_empty() && it.kind != "Address" {
-        text = format!("{text}\n{}", list_view::build_table(&it.addresses));
+        text = format!("{text}\n{}", list_view::build_table(&it.addresses, format));
     }
     text
 }
@@ -202,15 +203,13 @@ fn add_hosting_state(explanation: &mut v1::Explanation, all: &[v1::RealisedAddre
             (false, false) => {
                 format!("Node {node} hosts {address}, but traffic is lost: {why_not}")
             }
-            (true, true) => format!("No Node hosts {address}"),
-            (true, false) => format!("No Node hosts {address}: {why_not}"),
+            (true, true) => format!("no Node hosts {address}"),
+            (true, false) => format!("no Node hosts {address}: {why_not}"),
         };
-        let sentences = [state]
+        let facts = [state]
             .into_iter()
-            .chain(warnings.iter().map(|it| format!("Warning: {it}")));
-        explanation
-            .text
-            .extend(sentences.map(|it| format!(". {it}")));
+            .chain(warnings.iter().map(|it| format!("warning: {it}")));
+        explanation.text.extend(facts.map(|it| format!("; {it}")));
     }
 }
 
@@ -323,10 +322,10 @@ pub async fn fetch_and_print(
     if !arguments.is_table_output() {
         return output::print_value(arguments.output, &Items::new(&header, &items));
     }
-    output::print_lines(
+    output::print_view(
         items
             .iter()
-            .map(|item| item.render(to))
+            .map(|item| item.render(to, arguments.output))
             .collect::<Vec<_>>()
             .join("\n\n"),
     )
@@ -479,7 +478,7 @@ mod tests {
         assert_eq!(values[1]["text"], "Pod shop/web holds 10.0.0.2");
         assert!(
             items[1]
-                .render(None)
+                .render(None, Format::Table)
                 .starts_with("Pod shop/web holds 10.0.0.2\nIt is scheduled to Node a.")
         );
     }

@@ -12,7 +12,7 @@ use super::filters;
 use super::gateway::{self, Describable};
 use super::list_view::{self, Fetched, ListOptions, ListView};
 use super::names::reference;
-use super::output::{self, Json, ToJson};
+use super::output::{self, Format, Json, ToJson};
 use super::table::Table;
 use crate::failure::Failure;
 
@@ -33,7 +33,8 @@ States:
   NotHosted    the Pod has the IP, but it does not work
   Waiting      the Pod asks for a floating IP, and has none
   Reserved     a StatefulSet keeps the IP for this Pod, and no scheduled Pod has it
-  Assigned     the ledger has assigned the IP to the Pod's Node, and nothing more is known, as in `holdfast dev`")]
+  Assigned     the ledger has assigned the IP to the Pod's Node, and nothing more is known,
+               as in `holdfast dev`")]
     List {
         /// Only Pods in this namespace
         #[arg(short, long, conflicts_with = "all_namespaces")]
@@ -95,6 +96,7 @@ impl<T: ToJson> ToJson for WithFloatingIps<T> {
 
 impl<T: ListView> ListView for WithFloatingIps<T> {
     const HEADERS: &'static [&'static str] = T::HEADERS;
+    const USUAL_HEADERS: &'static [&'static str] = T::USUAL_HEADERS;
 
     fn id(&self) -> String {
         self.item.id()
@@ -107,7 +109,7 @@ impl<T: ListView> ListView for WithFloatingIps<T> {
     fn details(&self) -> Vec<Table> {
         let mut tables = self.item.details();
         if !self.ips.is_empty() {
-            tables.push(list_view::build_table(&self.ips));
+            tables.push(list_view::build_table(&self.ips, Format::Table));
         }
         tables
     }

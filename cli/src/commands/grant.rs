@@ -105,6 +105,7 @@ pub struct ReleaseArgs {
 
 impl ListView for v1::HeldAddress {
     const HEADERS: &'static [&'static str] = &["ADDRESS", "POOL", "HOLDER", "REVISION", "SINCE"];
+    const USUAL_HEADERS: &'static [&'static str] = &["ADDRESS", "POOL", "HOLDER"];
 
     fn id(&self) -> String {
         self.address.clone()

@@ -8,7 +8,6 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use super::arguments::{ClientArguments, ReadOptions};
-use super::list_view::ListView;
 use super::names::{Namespaced, parse_address, reference};
 use super::output::{self, Items, Json};
 use super::table::Table;
@@ -114,37 +113,47 @@ pub fn format_cause(cause: &str) -> String {
     }
 }
 
-impl ListView for v1::Interval {
-    const HEADERS: &'static [&'static str] = &[
-        "ADDRESS", "WHAT", "WHO", "FROM", "TO", "BEGUN BY", "ENDED BY",
-    ];
+/// The columns with `-o wide`, and without it.
+const HEADERS: [&str; 7] = [
+    "ADDRESS", "WHAT", "WHO", "FROM", "TO", "BEGUN BY", "ENDED BY",
+];
+const USUAL_HEADERS: [&str; 5] = ["ADDRESS", "WHAT", "FROM", "TO", "WHO"];
 
-    fn id(&self) -> String {
-        self.text.clone()
+/// One end of an interval: to the second, or in full with its revision.
+fn format_end(at: &str, revision: u64, is_wide: bool) -> String {
+    if is_wide {
+        return format!("{at} rev {revision}");
     }
+    at.parse::<Timestamp>()
+        .map_or_else(|_| at.to_owned(), |time| format!("{time:.0}"))
+}
 
-    fn rows(&self) -> Vec<Vec<String>> {
-        let end = |end: &Option<v1::interval::End>, without: &str| {
-            end.as_ref().map_or_else(
-                || without.to_owned(),
-                |end| format!("{} rev {}", end.at, end.revision),
-            )
-        };
-        let cause = |end: &Option<v1::interval::End>| {
-            end.as_ref()
-                .map(|end| format_cause(&end.cause))
-                .unwrap_or_default()
-        };
-        vec![vec![
-            self.address.clone().unwrap_or_default(),
-            self.what.clone(),
-            self.text.clone(),
-            end(&self.from, "before history"),
-            end(&self.to, "now"),
-            cause(&self.from),
-            cause(&self.to),
-        ]]
-    }
+fn format_interval(interval: &v1::Interval, is_wide: bool) -> Vec<String> {
+    let end = |end: &Option<v1::interval::End>, without: &str| match end {
+        Some(end) => format_end(&end.at, end.revision, is_wide),
+        None => without.to_owned(),
+    };
+    let cause = |end: &Option<v1::interval::End>| {
+        end.as_ref()
+            .map(|end| format_cause(&end.cause))
+            .unwrap_or_default()
+    };
+
+    // The text of an attachment also names its interface and its container.
+    let who = match (&interval.pod, &interval.node) {
+        (Some(pod), Some(node)) if !is_wide => format!("Pod {pod} on Node {node}"),
+        _ => interval.text.clone(),
+    };
+
+    vec![
+        interval.address.clone().unwrap_or_default(),
+        interval.what.clone(),
+        who,
+        end(&interval.from, "before history"),
+        end(&interval.to, "now"),
+        cause(&interval.from),
+        cause(&interval.to),
+    ]
 }
 
 #[derive(Serialize)]
@@ -156,13 +165,20 @@ struct Answer {
 }
 
 /// The intervals, and a line for each gap at its place among them.
-fn history_table(items: &[v1::Interval], gaps: &[v1::history_coverage::Gap]) -> Table {
+fn history_table(
+    items: &[v1::Interval],
+    gaps: &[v1::history_coverage::Gap],
+    is_wide: bool,
+) -> Table {
     let begin = |interval: &v1::Interval| interval.from.as_ref().map_or(0, |from| from.revision);
-    let mut lines: Vec<(u64, Vec<Vec<String>>)> =
-        items.iter().map(|it| (begin(it), it.rows())).collect();
+    let mut lines: Vec<(u64, Vec<String>)> = items
+        .iter()
+        .map(|interval| (begin(interval), format_interval(interval, is_wide)))
+        .collect();
+
     for gap in gaps {
-        let from = format!("{} rev {}", gap.from, gap.after_revision);
-        let to = format!("{} rev {}", gap.to, gap.resumes_revision);
+        let from = format_end(&gap.from, gap.after_revision, is_wide);
+        let to = format_end(&gap.to, gap.resumes_revision, is_wide);
         let line = [
             "",
             "Gap",
@@ -175,15 +191,15 @@ fn history_table(items: &[v1::Interval], gaps: &[v1::history_coverage::Gap]) -> 
         let place = lines.partition_point(|(revision, _)| *revision > gap.after_revision);
         lines.insert(
             place,
-            (gap.resumes_revision, vec![line.map(str::to_owned).to_vec()]),
+            (gap.resumes_revision, line.map(str::to_owned).to_vec()),
         );
     }
-    let mut table = Table::new(v1::Interval::HEADERS);
-    lines
-        .into_iter()
-        .flat_map(|(_, lines)| lines)
-        .for_each(|line| table.push(line));
-    table
+
+    let mut table = Table::new(&HEADERS);
+    for (_, line) in lines {
+        table.push(line);
+    }
+    table.select_columns(if is_wide { &HEADERS } else { &USUAL_HEADERS })
 }
 
 /// The time that was asked for, if no record of it can be missing. All times have one format, which
@@ -255,7 +271,11 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
     }
 
     if !answer.items.is_empty() || !coverage.gaps.is_empty() {
-        output::print_lines(history_table(&answer.items, &coverage.gaps))?;
+        output::print_view(history_table(
+            &answer.items,
+            &coverage.gaps,
+            arguments.is_wide(),
+        ))?;
     }
 
     let covered = find_covered_time(&coverage);

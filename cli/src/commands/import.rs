@@ -104,7 +104,10 @@ pub async fn run(args: ImportArgs) -> Result<(), Failure> {
             .map_err(Failure::Refused)?;
     }
 
-    if args.output == Format::Table {
+    if !args.apply {
+        output::eprint_line("dry run: pass --apply to carry out this plan");
+    }
+    if args.output.is_table() {
         print_plan(&plan)
     } else {
         output::print_value(args.output, &plan)
@@ -117,15 +120,13 @@ pub async fn run(args: ImportArgs) -> Result<(), Failure> {
     }
 
     let held = counted(plan.holders.len() as u64, "IP", "IPs");
-    output::eprint_line(match (args.apply, &request.network) {
-        (false, _) => "nothing was changed: pass --apply to carry out this plan".to_owned(),
-        (true, Some(_)) => {
-            format!("imported {held}; new Pods on this network now use holdfast-ipam")
-        }
-        (true, None) => {
-            format!("imported {held}; now switch the default network of all Nodes to holdfast-ipam")
-        }
-    });
+    let next = match request.network {
+        Some(_) => "new Pods on this network now use holdfast-ipam",
+        None => "now switch the default network of all Nodes to holdfast-ipam",
+    };
+    if args.apply {
+        output::eprint_line(format_args!("imported {held}; {next}"));
+    }
     Ok(())
 }
 

@@ -24,8 +24,11 @@ const OUTDATED_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The table form of a list's items.
 pub trait ListView: ToJson {
-    /// The columns.
+    /// All columns, as `-o wide` shows them.
     const HEADERS: &'static [&'static str];
+    /// The columns without `-o wide`, which fit a terminal of 120. Only the last can be folded, so
+    /// no other may have a text of any length.
+    const USUAL_HEADERS: &'static [&'static str] = Self::HEADERS;
     /// The column that changes all the time, if there is one. `--watch` prints no line for that
     /// alone.
     const VOLATILE_COLUMN: Option<&'static str> = None;
@@ -68,13 +71,24 @@ pub struct ListOptions {
     all_namespaces: bool,
 }
 
-pub fn build_table<T: ListView>(items: &[T]) -> Table {
+fn select_headers<T: ListView>(format: Format) -> &'static [&'static str] {
+    if format == Format::Wide {
+        T::HEADERS
+    } else {
+        T::USUAL_HEADERS
+    }
+}
+
+pub fn build_table<'a, T: ListView + 'a>(
+    items: impl IntoIterator<Item = &'a T>,
+    format: Format,
+) -> Table {
     let mut table = Table::new(T::HEADERS);
     items
-        .iter()
+        .into_iter()
         .flat_map(T::rows)
         .for_each(|line| table.push(line));
-    table
+    table.select_columns(select_headers::<T>(format))
 }
 
 /// Prints the result of `get`.
@@ -95,11 +109,11 @@ pub fn print_item<T: ListView>(
     if !arguments.is_table_output() {
         return output::print_value(arguments.output, &Items::new(&header, &items));
     }
-    output::print_lines(build_table(&items))?;
+    output::print_view(build_table(&items, arguments.output))?;
     items
         .iter()
         .flat_map(T::details)
-        .try_for_each(|details| output::print_lines(format_args!("\n{details}")))
+        .try_for_each(|details| output::print_view(format_args!("\n{details}")))
 }
 
 /// Fetches and prints a list, and with `--watch` its changes.
@@ -122,12 +136,16 @@ pub async fn print_and_watch<T: ListView>(
     fetch: impl AsyncFn(&Client) -> Fetched<T>,
 ) -> Result<(), Failure> {
     options.reading.print_staleness(&header);
-    let table = build_table(&items);
+    let table = build_table(&items, arguments.output);
     let mut widths = table.column_widths(&[]);
     match arguments.output {
-        Format::Table if items.is_empty() && !options.watch => output::eprint_line("none found"),
-        Format::Table if items.is_empty() && options.no_headers => {}
-        Format::Table => output::print_lines(table.render(&widths, !options.no_headers))?,
+        Format::Table | Format::Wide => {
+            if items.is_empty() && !options.watch {
+                output::eprint_line("none found");
+            } else if !items.is_empty() || !options.no_headers {
+                output::print_view(table.render(&widths, !options.no_headers))?;
+            }
+        }
         Format::Json if options.watch => {
             items.iter().try_for_each(|item| {
                 WatchEvent {
@@ -207,12 +225,13 @@ async fn await_change(watch: &mut Watch, seen: u64) -> Result<u64, ClientError> 
     Ok(revision)
 }
 
-/// An item's cells without the volatile column, for detecting changes.
-fn stable_cells<T: ListView>(item: &T) -> Vec<Vec<String>> {
+/// An item's shown cells without the volatile column, for detecting changes.
+fn stable_cells<T: ListView>(item: &T, format: Format) -> Vec<Vec<String>> {
+    let shown = select_headers::<T>(format);
     let without_meter = |line: Vec<String>| -> Vec<String> {
         line.into_iter()
             .zip(T::HEADERS)
-            .filter(|(_, name)| Some(**name) != T::VOLATILE_COLUMN)
+            .filter(|(_, name)| shown.contains(name) && Some(**name) != T::VOLATILE_COLUMN)
             .map(|(cell, _)| cell)
             .collect()
     };
@@ -241,7 +260,7 @@ fn stable_json<T: ListView>(item: &T) -> Value {
 /// What a format shows of each item.
 fn index_by_id<T: ListView>(format: Format, items: &[T]) -> BTreeMap<String, Value> {
     let show = |item: &T| match format {
-        Format::Table => json!(stable_cells(item)),
+        Format::Table | Format::Wide => json!(stable_cells(item, format)),
         Format::Json | Format::Yaml => stable_json(item),
     };
     items.iter().map(|item| (item.id(), show(item))).collect()
@@ -254,31 +273,29 @@ fn print_changes<T: ListView>(
     items: &[T],
     widths: &[usize],
 ) -> Result<Vec<usize>, Failure> {
-    let mut table = Table::new(T::HEADERS);
-    for item in items {
+    let changed = items.iter().filter(|item| {
         let id = item.id();
-        if previous.get(&id) == present.get(&id) {
-            continue;
-        }
-        if format != Format::Table {
+        previous.get(&id) != present.get(&id)
+    });
+    let table = build_table(changed.clone(), format);
+    let widths = table.column_widths(widths);
+
+    if !format.is_table() {
+        for item in changed {
             WatchEvent {
                 change: "changed",
-                name: &id,
+                name: &item.id(),
                 item: item.to_json(),
             }
             .print(format)?;
         }
-        item.rows().into_iter().for_each(|line| table.push(line));
+    } else if !table.is_empty() {
+        output::print_view(table.render(&widths, false))?;
     }
 
-    let widths = table.column_widths(widths);
-    let text = table.render(&widths, false);
-    if format == Format::Table && !text.is_empty() {
-        output::print_lines(text)?;
-    }
     for id in previous.keys().filter(|id| !present.contains_key(*id)) {
         match format {
-            Format::Table => output::print_line(format_args!("{id}   gone"))?,
+            Format::Table | Format::Wide => output::print_line(format_args!("{id}   gone"))?,
             format => WatchEvent {
                 change: "gone",
                 name: id,

@@ -10,12 +10,13 @@ mod bug_report;
 pub mod certs;
 mod cluster;
 mod crds;
-mod diagrams;
 mod egress;
 mod explain;
 mod export;
+mod facts;
 mod filters;
 mod floating;
+mod fold;
 mod gateway;
 mod grant;
 mod history;
@@ -26,11 +27,13 @@ mod kubernetes;
 mod list_view;
 mod names;
 mod node;
+mod node_load;
 mod operate;
 mod output;
 mod overview;
 mod pod_egress;
 mod pool;
+mod pool_map;
 mod port_forward;
 mod preflight;
 mod preflight_target;
@@ -51,17 +54,20 @@ mod watch;
 use clap::{Args, Subcommand};
 use holdfast_server::wire::words::list_ineligible_reasons;
 
-pub use arguments::{DEFAULT_ENDPOINTS, ENDPOINTS_VARIABLE, ReadOptions, merge_flag};
+pub use arguments::{
+    ClientArguments, DEFAULT_ENDPOINTS, ENDPOINTS_VARIABLE, ReadOptions, merge_flag,
+};
 pub use egress::fetch as fetch_egresses;
 pub use explain::format_explanation as explanation;
 pub use export::fetch as fetch_export;
+pub use facts::list_facts;
 pub use floating::fetch as fetch_floating_ips;
 pub use input::Input;
 pub use list_view::build_table;
 pub use names::parse_object_name;
 pub use node::fetch as fetch_nodes;
 pub use output::{
-    Format, eprint_line, eprint_lines, exit_on_closed_stdout, print_lines, print_value,
+    Format, eprint_line, eprint_lines, exit_on_closed_stdout, print_lines, print_value, print_view,
 };
 pub use proposal::{Target, is_refused};
 pub use queries::{fetch_explanations, fetch_pools};
@@ -70,7 +76,6 @@ pub use settings::POLICIES;
 pub use watch::line as change;
 
 use crate::failure::Failure;
-use arguments::ClientArguments;
 use proposal::WithDryRun;
 
 /// The usage of `explain`. Clap sees its two arguments as one.
@@ -196,8 +201,8 @@ Examples:
     /// Show past owners of an IP, or the Nodes that hosted it
     ///
     /// Each row is an interval during which an IP was held, attached to a Pod's container or
-    /// assigned to a Node, or a Pod was bound to an ordinal. It has the time, revision and cause of
-    /// both ends. The newest comes first.
+    /// assigned to a Node, or a Pod was bound to an ordinal. The newest comes first. -o wide adds the
+    /// milliseconds, revision and cause of both ends, and the container of an attachment.
     ///
     /// A row `Gap` is an interval that a restore has lost. Standard error says where the history
     /// begins, if that could matter. JSON has both under `coverage`, and `truncated` if there are

@@ -17,7 +17,7 @@ use super::names::{parse_object_name, reference};
 use super::output::{Json, ToJson};
 use super::proposal::propose_operation;
 use super::table::Table;
-use super::{diagrams, filters, output};
+use super::{filters, node_load, output};
 use crate::failure::Failure;
 
 /// See `holdfast node --help`.
@@ -35,11 +35,14 @@ Columns:
 
 With the Egress gateway:
   SESSION       the agent's session: active, withdrawn, restarting, vanished or none
-  LEASE         the longest that the Node's lease may still last, by the leader's clock
-  EGRESS-ERROR  why the agent cannot host egress IPs
-  WITNESS       whether the agent vouches for other Nodes' leases while there is no leader
   BGP           sessions of the agent's BGP speaker: established/configured
-  WARNINGS      why the Node cannot serve some pools or Pods, BGP sessions that are down, and settings to correct")]
+  PROBLEMS      also why the agent cannot host egress IPs or serve some pools or Pods, BGP
+                sessions that are down, and settings to correct
+
+With the Egress gateway and -o wide:
+  SOURCE        what declared the Node
+  LEASE         the longest that the Node's lease may still last, by the leader's clock
+  WITNESS       whether the agent vouches for other Nodes' leases while there is no leader")]
     List {
         #[command(flatten)]
         options: ListOptions,
@@ -59,7 +62,9 @@ With the Egress gateway:
         #[command(flatten)]
         reading: ReadOptions,
     },
-    /// List the Pod interfaces on a Node that have IPs, with their network and container
+    /// List the Pod interfaces on a Node that have IPs, with their network
+    ///
+    /// -o wide adds the container, and since when it has had the IPs.
     Attachments {
         /// The Node
         #[arg(value_parser = parse_object_name)]
@@ -233,10 +238,18 @@ impl ListView for NodeWithSession {
         "SOURCE",
         "SESSION",
         "LEASE",
-        "EGRESS-ERROR",
         "WITNESS",
         "BGP",
-        "WARNINGS",
+        "PROBLEMS",
+    ];
+    const USUAL_HEADERS: &'static [&'static str] = &[
+        "NODE",
+        "STATE",
+        "EGRESS-IPS",
+        "CAPACITY",
+        "AGENT",
+        "SESSION",
+        "BGP",
         "PROBLEMS",
     ];
     const VOLATILE_COLUMN: Option<&'static str> = Some("LEASE");
@@ -284,15 +297,15 @@ impl ListView for NodeWithSession {
             format!("{established}/{}", bgp_peers.len())
         };
 
-        let cells = [
-            state,
-            lease,
-            trouble,
-            witness,
-            bgp,
-            warnings.join("; "),
-            self.node.problems(),
-        ];
+        let mut problems = Vec::new();
+        if !trouble.is_empty() {
+            problems.push(format!("cannot host egress IPs: {trouble}"));
+        }
+        problems.extend(warnings);
+        problems.push(self.node.problems());
+        problems.retain(|problem| !problem.is_empty());
+
+        let cells = [state, lease, witness, bgp, problems.join("; ")];
         vec![
             self.node
                 .node
@@ -318,6 +331,7 @@ impl ListView for v1::Attachment {
         "CONTAINER",
         "SINCE",
     ];
+    const USUAL_HEADERS: &'static [&'static str] = &["POD", "INTERFACE", "ADDRESSES", "NETWORK"];
 
     fn id(&self) -> String {
         format!("{}/{}", self.container, self.interface)
@@ -439,7 +453,7 @@ pub async fn run(arguments: &ClientArguments, verb: NodeVerb) -> Result<(), Fail
             let (header, nodes) = fetch(&arguments.client().await?, "", reading).await?;
             reading.print_staleness(&header);
             if arguments.is_table_output() {
-                output::print_lines(diagrams::draw_node_load(&nodes))
+                output::print_lines(node_load::draw_node_load(&nodes))
             } else {
                 output::print_value(arguments.output, &output::Items::new(&header, &nodes))
             }
@@ -466,6 +480,7 @@ pub async fn run(arguments: &ClientArguments, verb: NodeVerb) -> Result<(), Fail
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::{Format, build_table};
 
     fn node(name: &str, agent: bool) -> v1::Node {
         v1::Node {
@@ -473,6 +488,18 @@ mod tests {
             agent,
             ..Default::default()
         }
+    }
+
+    #[test]
+    fn an_attachment_shows_its_container_only_in_a_wide_table() {
+        let attachment = v1::Attachment {
+            container: "fed272f940b3f".into(),
+            ..Default::default()
+        };
+        let show = |format| build_table([&attachment], format).to_string();
+
+        assert!(show(Format::Wide).contains("fed272f940b3"));
+        assert!(!show(Format::Table).contains("fed272f940b3"));
     }
 
     #[test]
@@ -500,7 +527,7 @@ mod tests {
         );
         let with_gateway =
             &NodeWithProblems::join_live_state(shown, v1::DescribeResponse::default())[0];
-        assert_eq!(with_gateway.rows()[0][12], "one; two");
+        assert_eq!(with_gateway.rows()[0][10], "one; two");
         assert_eq!(
             json!(with_gateway.to_json())["problems"],
             json!(["one", "two"])
@@ -510,7 +537,7 @@ mod tests {
     #[test]
     fn a_node_shows_its_session_or_that_it_has_none() {
         let nodes = || join_problems(["a", "b"].map(|name| node(name, false)).to_vec(), None);
-        let cells = |node: &NodeWithSession| node.rows()[0][6..12].join("|");
+        let cells = |node: &NodeWithSession| node.rows()[0][6..].join("|");
         let node = "a".into();
         let state = "active".into();
         let trouble = "no route".into();
@@ -540,8 +567,18 @@ mod tests {
         );
         assert_eq!(
             [cells(&shown[0]), cells(&shown[1])],
-            ["active|2.6s|no route|yes|1/2|one; two", "none|||no||"]
+            [
+                "active|2.6s|yes|1/2|cannot host egress IPs: no route; one; two",
+                "none||no||"
+            ]
         );
+
+        let expected = "\
+NODE   STATE   EGRESS-IPS   CAPACITY   AGENT   SESSION   BGP   PROBLEMS
+a      -       0            0          no      active    1/2   cannot host egress IPs: no route; one; two
+b      -       0            0          no      none      -     -";
+        assert_eq!(build_table(&shown, Format::Table).to_string(), expected);
+
         let session = &json!(shown[0].to_json())["session"];
         assert_eq!(session["leaseLeftMs"], 2_610);
         assert_eq!(session["bgpPeers"][1]["state"], "Connect");
@@ -551,7 +588,7 @@ mod tests {
         );
         assert_eq!(
             cells(&NodeWithProblems::join_live_state(nodes(), v1::DescribeResponse::default())[0]),
-            "unknown|||unknown||"
+            "unknown||unknown||"
         );
     }
 }

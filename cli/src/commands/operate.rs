@@ -74,7 +74,7 @@ pub async fn drain_node(
 
     for line in staying {
         match arguments.output {
-            Format::Table => output::print_lines(&line)?,
+            Format::Table | Format::Wide => output::print_lines(&line)?,
             _ => output::eprint_line(format_args!("{line}")),
         }
     }

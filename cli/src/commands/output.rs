@@ -12,7 +12,9 @@ use prost::{Message, Name};
 use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
+use terminal_size::{Width, terminal_size_of};
 
+use super::fold::fold_lines;
 use crate::failure::Failure;
 
 /// The output format.
@@ -20,12 +22,20 @@ use crate::failure::Failure;
 pub enum Format {
     /// Human-readable columns.
     #[default]
-    #[value(alias = "wide")]
     Table,
+    /// A table with all its columns.
+    Wide,
     /// JSON.
     Json,
     /// YAML.
     Yaml,
+}
+
+impl Format {
+    /// Whether the output is for people, and neither JSON nor YAML.
+    pub fn is_table(self) -> bool {
+        matches!(self, Format::Table | Format::Wide)
+    }
 }
 
 /// Whether the subcommand runs until its standard output is closed.
@@ -46,6 +56,15 @@ pub fn print_lines(text: impl Display) -> Result<(), Failure> {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
         Err(_) if EXIT_ON_CLOSED_STDOUT.load(Ordering::Relaxed) => Err(Failure::Closed),
         _ => Ok(()),
+    }
+}
+
+/// Writes tables and sentences, folded to the width of the terminal. In a pipe, each stays one line,
+/// so that `grep` finds a row together with its reason.
+pub fn print_view(text: impl Display) -> Result<(), Failure> {
+    match terminal_size_of(std::io::stdout()) {
+        Some((Width(width), _)) => print_lines(fold_lines(&text.to_string(), width.into())),
+        None => print_lines(text),
     }
 }
 
@@ -80,7 +99,7 @@ fn to_yaml_or_json(value: &impl Serialize) -> Result<String, Failure> {
 pub fn print_value(format: Format, value: &impl Serialize) -> Result<(), Failure> {
     let text = match format {
         Format::Json => text::to_json(value)?,
-        Format::Yaml | Format::Table => to_yaml_or_json(value)?,
+        Format::Yaml | Format::Table | Format::Wide => to_yaml_or_json(value)?,
     };
     print_lines(text.trim_end())
 }

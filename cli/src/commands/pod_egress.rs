@@ -3,8 +3,9 @@
 
 use std::net::IpAddr;
 
-use holdfast_api::{Client, ClientError, v1};
+use holdfast_api::{Client, ClientError, escape, v1};
 
+use super::facts::list_facts;
 use super::names::Namespaced;
 use super::output;
 
@@ -43,18 +44,18 @@ fn missing_egress_warning(
 }
 
 pub fn format_pod_egress(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
-    let mut lines = vec![format!(
-        "It is scheduled to Node {}. {}",
-        egress.node, egress.selection
-    )];
+    let mut lines = vec![
+        escape::line(format_args!("It is scheduled to Node {}.", egress.node)),
+        list_facts(&egress.selection),
+    ];
 
     let has_destinations = egress.paths.iter().any(|it| !it.destinations.is_empty());
     for path in &egress.paths {
         let destination = to.map(|to| format!(" to {to}")).unwrap_or_default();
-        lines.push(format!(
+        lines.push(list_facts(&format!(
             "From {}{destination}: {}",
             path.pod_address, path.verdict
-        ));
+        )));
 
         let name = if has_destinations {
             path.egress.as_str()
@@ -86,7 +87,8 @@ pub fn format_pod_egress(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
             ("Exempt:", exempt),
         ];
         let known = fields.into_iter().filter(|(_, value)| !value.is_empty());
-        lines.extend(known.map(|(label, value)| format!("  {label:<15}{value}")));
+        lines
+            .extend(known.map(|(label, value)| escape::line(format_args!("  {label:<15}{value}"))));
     }
 
     if egress.paths.is_empty() && !egress.egress.is_empty() {
@@ -95,7 +97,7 @@ pub fn format_pod_egress(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
             None => "It has no IP address yet.".to_owned(),
         });
     }
-    crate::failure::join_escaped_lines(&lines)
+    lines.join("\n")
 }
 
 #[cfg(test)]
@@ -127,7 +129,8 @@ mod tests {
             ..Default::default()
         };
         let expected = "\
-It is scheduled to Node a. Egress web selects it.
+It is scheduled to Node a.
+Egress web selects it.
 From 10.0.0.2 to 192.0.2.1: It is SNATed.
   Source IP:     203.0.113.18
   Egress Node:   b

@@ -1,7 +1,5 @@
 //! `holdfast pool`.
 
-use std::net::IpAddr;
-
 use clap::Subcommand;
 use holdfast_api::v1;
 use holdfast_server::wire::words::COUNT_MAX;
@@ -10,21 +8,27 @@ use holdfast_statemachine::row::SetAsideReason;
 use super::arguments::{ClientArguments, ReadOptions};
 use super::list_view::{self, ListOptions, ListView};
 use super::names::{PoolKind, parse_object_name, reference};
+use super::pool_map::PoolMap;
 use super::queries::{fetch_held_addresses, fetch_pools};
-use super::{diagrams, output};
+use super::table::Table;
+use super::{output, reservation};
 use crate::failure::Failure;
 
 /// See `holdfast pool --help`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum PoolVerb {
-    /// List pools with their usage and ranges
+    /// List pools with their usage
     #[command(after_long_help = "\
 Columns:
   KEPT                part of USED: set aside, and refused to other owners
   LARGEST-FREE-RUN    the longest run of consecutive free IPs in one range
+
+With -o wide:
   COOLING             part of FREE: set aside, but other owners get them if no other IP is free
   HEADROOM            part of FREE: room for a StatefulSet's block to grow
+  RANGES              the ranges of the pool
 
+`2^53+` means at least that many, and `pool map` has the exact size.
 `pool get` says why IPs are set aside.")]
     List {
         /// Only pools of this kind
@@ -33,7 +37,7 @@ Columns:
         #[command(flatten)]
         options: ListOptions,
     },
-    /// Show one pool
+    /// Show one pool with its ranges
     Get {
         /// The pool
         #[arg(value_parser = parse_object_name)]
@@ -44,9 +48,12 @@ Columns:
         #[command(flatten)]
         reading: ReadOptions,
     },
-    /// Draw a map of a pool's allocated IPs
+    /// Draw a map of a pool's allocated IPs and their owners
     ///
-    /// In a large pool, each cell covers several IPs and its shade shows how many are allocated.
+    /// The 26 owners with the most IPs get a letter each. In a large pool, lines without a held IP
+    /// are left out. If too many remain, each cell covers several IPs: it has a letter if one owner
+    /// has all that are held, and otherwise its shade shows how many are.
+    ///
     /// With -o json or -o yaml, the output is that of `pool get`.
     Map {
         /// The pool
@@ -74,36 +81,56 @@ impl ListView for v1::Pool {
         "RANGES",
         "STATE",
     ];
+    const USUAL_HEADERS: &'static [&'static str] = &[
+        "KIND",
+        "NAME",
+        "TOTAL",
+        "USED",
+        "KEPT",
+        "FREE",
+        "LARGEST-FREE-RUN",
+        "STATE",
+    ];
 
     fn id(&self) -> String {
         format!("{} {}", self.kind, self.name)
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
-        // The message caps its counts, which a /64 exceeds. Its ranges still give the size.
-        let total = diagrams::exact_pool_size(self);
-        let shown = |count: u64, exact: Option<u128>| match exact
-            .filter(|exact| *exact >= u128::from(COUNT_MAX))
-        {
-            _ if count < COUNT_MAX => count.to_string(),
-            Some(exact) => exact.to_string(),
-            None => "2^53+".to_owned(),
-        };
-        let mut cells = vec![
-            self.kind.clone(),
-            self.name.clone(),
-            shown(self.total, Some(total)),
+        let counts = [
+            self.total,
+            self.used,
+            self.kept,
+            self.free,
+            self.largest_free_run,
+            self.cooling,
+            self.headroom,
         ];
-        cells.extend([
-            shown(self.used, None),
-            shown(self.kept, None),
-            shown(self.free, total.checked_sub(self.used.into())),
-        ]);
-        cells.extend(
-            [self.largest_free_run, self.cooling, self.headroom].map(|count| shown(count, None)),
-        );
+
+        let mut cells = vec![self.kind.clone(), self.name.clone()];
+        cells.extend(counts.map(format_count));
         cells.extend([self.ranges.join(","), self.state.clone()]);
         vec![cells]
+    }
+
+    fn details(&self) -> Vec<Table> {
+        let mut table = Table::new(&["RANGE"]);
+        for range in &self.ranges {
+            table.push(vec![range.clone()]);
+        }
+        vec![table]
+    }
+}
+
+/// A number of IPs. An IPv6 pool's is shown as a lower bound, such as `2^47+`: its digits would
+/// fill the line, and the message caps it anyway.
+fn format_count(count: u64) -> String {
+    if u32::try_from(count).is_ok() {
+        count.to_string()
+    } else if count >= COUNT_MAX {
+        "2^53+".to_owned()
+    } else {
+        format!("2^{}+", count.ilog2())
     }
 }
 
@@ -147,11 +174,12 @@ async fn run_map(
     for pool in pools {
         let (_, held) =
             fetch_held_addresses(&client, &[reference(&pool.kind, name)], reading).await?;
-        let held: Vec<IpAddr> = held
-            .iter()
-            .filter_map(|it| it.address.parse().ok())
-            .collect();
-        output::print_lines(diagrams::draw_pool_map(&pool, &held))?;
+
+        let mut reservations = Vec::new();
+        if pool.headroom > 0 {
+            (_, reservations) = reservation::fetch(&client, "", "", reading).await?;
+        }
+        output::print_lines(PoolMap::new(&pool, &held, &reservations))?;
     }
     Ok(())
 }

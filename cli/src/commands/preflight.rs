@@ -216,7 +216,7 @@ pub async fn run(mut args: PreflightArgs) -> Result<(), Failure> {
 
     let items: Vec<Item> = checks.into_iter().map(Item::from).collect();
     let unfit = items.iter().filter(|item| !item.fit).count();
-    if args.output == Format::Table {
+    if args.output.is_table() {
         items
             .iter()
             .try_for_each(|item| print_lines(format_item(item)))?;

@@ -204,7 +204,7 @@ fn print_results(format: Format, results: &[v1::CommandResult]) -> Result<(), Fa
         results: Vec<Json>,
     }
     match format {
-        Format::Table => results
+        Format::Table | Format::Wide => results
             .iter()
             .filter(|it| !is_refused(it))
             .try_for_each(|it| output::print_lines(&it.text)),
@@ -231,7 +231,7 @@ fn print_dry_run(
         changes: Vec<Json>,
     }
     let (header, changes) = end_dry_run(run);
-    if format != Format::Table {
+    if !format.is_table() {
         let header = Json::from_message(&header);
         let results = Json::from_messages(results);
         let changes = Json::from_messages(&changes);
@@ -245,16 +245,19 @@ fn print_dry_run(
             },
         );
     }
+
+    // The results are worded as those of the real command, so the reader is warned first.
+    output::print_lines(format_args!(
+        "dry run at revision {}: nothing below is carried out",
+        header.revision
+    ))?;
     print_results(format, results)?;
-    let end = if changes.is_empty() {
+
+    output::print_lines(if changes.is_empty() {
         "nothing would change"
     } else {
         "these changes would be made:"
-    };
-    output::print_lines(format_args!(
-        "dry run at revision {}: {end}",
-        header.revision
-    ))?;
+    })?;
     changes
         .iter()
         .try_for_each(|change| output::print_line(format_args!("  {}", change.text)))

@@ -1,5 +1,7 @@
 //! `holdfast reservation`.
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
 use holdfast_api::v1::command::Action;
 use holdfast_api::{Client, v1};
@@ -27,7 +29,11 @@ Phases:
 
 SET@NETWORK is the reservation of a StatefulSet on a Multus network, and ipamclaim:NAME that of an IPAMClaim.
 SET@floating_ip has its floating IPs. Granted does not mean that they work: see `holdfast floating list`.
-RETAINED counts the ordinals that keep IPs without using them, and shows until when.")]
+
+With -o wide:
+  HEADROOM       the free IPs that a block can grow into
+  RETAINED       the ordinals that keep IPs without using them, and until when
+  WAITING        the REASON in full")]
     List {
         /// Only reservations in this namespace
         #[arg(short, long, conflicts_with = "all_namespaces")]
@@ -82,6 +88,13 @@ fn format_retained(it: &v1::Reservation) -> String {
     }
 }
 
+/// The codes of what it waits for, each once. Both address families may have the same.
+fn format_reasons(reservation: &v1::Reservation) -> String {
+    let reasons = reservation.waiting.iter().flat_map(|wait| &wait.reasons);
+    let codes: BTreeSet<&str> = reasons.map(|reason| reason.code.as_str()).collect();
+    Vec::from_iter(codes).join(",")
+}
+
 impl ListView for v1::Reservation {
     const HEADERS: &'static [&'static str] = &[
         "STATEFULSET",
@@ -92,7 +105,17 @@ impl ListView for v1::Reservation {
         "BLOCKS",
         "HEADROOM",
         "RETAINED",
+        "REASON",
         "WAITING",
+    ];
+    const USUAL_HEADERS: &'static [&'static str] = &[
+        "STATEFULSET",
+        "PHASE",
+        "REPLICAS",
+        "ADDRESSES",
+        "PODS",
+        "REASON",
+        "BLOCKS",
     ];
 
     fn id(&self) -> String {
@@ -119,6 +142,7 @@ impl ListView for v1::Reservation {
             format_blocks(self),
             self.headroom.join(", "),
             format_retained(self),
+            format_reasons(self),
             self.waiting
                 .as_ref()
                 .map(|wait| wait.text.clone())
@@ -151,7 +175,13 @@ impl ListView for v1::Reservation {
                 it.state.clone(),
             ]);
         }
-        vec![table]
+
+        let Some(wait) = &self.waiting else {
+            return vec![table];
+        };
+        let mut waiting = Table::new(&["WAITING"]);
+        waiting.push(vec![wait.text.clone()]);
+        vec![waiting, table]
     }
 }
 

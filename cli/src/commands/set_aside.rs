@@ -96,6 +96,8 @@ impl Filter {
 impl ListView for v1::SetAsideAddress {
     const HEADERS: &'static [&'static str] =
         &["ADDRESS", "POOL", "OWNER", "STRICT", "UNTIL", "REASON"];
+    const USUAL_HEADERS: &'static [&'static str] =
+        &["ADDRESS", "OWNER", "STRICT", "UNTIL", "REASON"];
 
     fn id(&self) -> String {
         self.address.clone()

@@ -180,7 +180,7 @@ fn format_size(bytes: u64, format: Format) -> Result<String, Failure> {
     match format {
         Format::Json => Ok(text::to_json(&summary)?.trim_end().to_owned()),
         Format::Yaml => Ok(text::to_yaml(&summary)?.trim_end().to_owned()),
-        Format::Table => Ok(format!("SIZE\n{}", ByteSize(bytes))),
+        Format::Table | Format::Wide => Ok(format!("SIZE\n{}", ByteSize(bytes))),
     }
 }
 
@@ -197,7 +197,7 @@ fn format_summary(it: &Contents, format: Format) -> Result<String, Failure> {
     match format {
         Format::Json => return Ok(text::to_json(it)?.trim_end().to_owned()),
         Format::Yaml => return Ok(text::to_yaml(it)?.trim_end().to_owned()),
-        Format::Table => {}
+        Format::Table | Format::Wide => {}
     }
     let mut table = Table::new(&[
         "INDEX",

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use holdfast_api::{escape, v1};
 
 use super::arguments::ClientArguments;
+use super::facts::list_facts;
 use super::names::parse_address;
 use super::output::{self, Json};
 use super::table::Table;
@@ -42,7 +43,7 @@ pub async fn fetch_and_print(
         return output::print_value(arguments.output, &Json::from_message(&answer));
     }
 
-    let mut text = escape::line(&answer.text);
+    let mut text = list_facts(&answer.text);
     if !answer.pods.is_empty() {
         let mut table = Table::new(&["POD", "NODE", "ROLE", "UID"]);
         for pod in answer.pods {
@@ -50,7 +51,7 @@ pub async fn fetch_and_print(
         }
         text = format!("{text}\n{table}");
     }
-    output::print_lines(text)
+    output::print_view(text)
 }
 
 #[test]

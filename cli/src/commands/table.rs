@@ -24,14 +24,16 @@ impl Table {
             .push(cells.into_iter().map(holdfast_api::escape::line).collect());
     }
 
-    /// The table without the columns of these headers.
-    pub fn without_columns(mut self, omitted: &[&str]) -> Table {
-        for header in omitted {
-            if let Some(column) = self.headers.iter().position(|known| known == header) {
-                for line in self.lines.iter_mut().chain([&mut self.headers]) {
-                    line.remove(column);
-                }
-            }
+    /// The table with only the columns of these headers, in this order.
+    pub fn select_columns(mut self, headers: &[&str]) -> Table {
+        let find = |header| self.headers.iter().position(|known| known == header);
+        let columns: Vec<usize> = headers
+            .iter()
+            .map(|header| find(header).expect("the table has this column"))
+            .collect();
+
+        for line in self.lines.iter_mut().chain([&mut self.headers]) {
+            *line = columns.iter().map(|column| line[*column].clone()).collect();
         }
         self
     }

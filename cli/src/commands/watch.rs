@@ -108,7 +108,7 @@ pub async fn run(arguments: &ClientArguments, args: WatchArgs) -> Result<(), Fai
     while left > 0 {
         for change in watch.next().await?.changes {
             match arguments.output {
-                Format::Table => output::print_lines(line(&change))?,
+                Format::Table | Format::Wide => output::print_lines(line(&change))?,
                 format => output::print_stream_value(format, &Json::from_message(&change))?,
             }
             left -= 1;

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_api::host::HostPort;
-use holdfast_api::{Client, ClientError, escape, v1};
+use holdfast_api::{Client, ClientError, v1};
 use holdfast_bridge::session::Options;
 use holdfast_server::config::Mode;
 use holdfast_server::logging;
@@ -17,7 +17,9 @@ use holdfast_server::serve::Signals;
 use holdfast_server::wire::words::counted;
 use holdfast_statemachine::Source;
 
-use crate::commands::{self, Format, ReadOptions, eprint_line, eprint_lines, print_lines};
+use crate::commands::{
+    self, Format, ReadOptions, eprint_line, eprint_lines, print_lines, print_view,
+};
 use crate::failure::Failure;
 use cluster::Cluster;
 use follow::{Applier, CALL_TIMEOUT, FileWatcher};
@@ -80,7 +82,7 @@ pub struct DevArgs {
         value_enum,
         default_value_t,
         hide_possible_values = true,
-        value_name = "table|json|yaml"
+        value_name = "table|wide|json|yaml"
     )]
     output: Format,
     /// Log level (error, warn, info, debug or trace) or tracing filter directives; logs go to
@@ -99,7 +101,7 @@ pub struct DevArgs {
 
 /// Runs until a signal; with `--once`, until everything is printed.
 pub async fn run(mut args: DevArgs) -> Result<(), Failure> {
-    if !args.once && args.output != Format::Table {
+    if !args.once && !args.output.is_table() {
         return Err(Failure::Usage("-o json and -o yaml need --once".to_owned()));
     }
     if !args.once && args.paths.iter().any(|path| path.as_os_str() == "-") {
@@ -191,12 +193,12 @@ impl DevRun {
         self.set_policy(args.policy.as_deref()).await?;
         let applied = self.applied.apply(input).await?;
 
-        let revision = if args.output == Format::Table {
+        let revision = if args.output.is_table() {
             print_lines(format_args!(
                 "{} applied to three replicas\n",
                 counted(applied.objects as u64, "object", "objects")
             ))?;
-            let shown = Overview::read(&self.client).await?;
+            let shown = Overview::read(&self.client, args.output).await?;
             shown
                 .print(&self.client, example::is_unedited(&args.paths))
                 .await?;
@@ -319,7 +321,7 @@ struct Overview {
 }
 
 impl Overview {
-    async fn read(client: &Client) -> Result<Overview, ClientError> {
+    async fn read(client: &Client, format: Format) -> Result<Overview, ClientError> {
         let reading = ReadOptions::default();
         let (header, pools) = commands::fetch_pools(client, None, "", reading).await?;
         let (_, reservations) = commands::fetch_reservations(client, "", "", reading).await?;
@@ -329,20 +331,13 @@ impl Overview {
         let all = v1::ListFloatingIpsRequest::default();
         let (_, floating_ips) = commands::fetch_floating_ips(client, &all, reading).await?;
 
-        // `pool list` and `reservation list` have the other columns, which no terminal has room for.
-        let pool_details = ["KEPT", "LARGEST-FREE-RUN", "COOLING", "HEADROOM", "TOTAL"];
+        // The last tables stay on the screen, so they are those that the quick start begins with.
         let tables = [
-            ("FLOATING IPS", commands::build_table(&floating_ips)),
-            ("EGRESSES", commands::build_table(&egresses)),
-            (
-                "RESERVATIONS",
-                commands::build_table(&reservations).without_columns(&["WAITING"]),
-            ),
-            (
-                "POOLS",
-                commands::build_table(&pools).without_columns(&pool_details),
-            ),
-            ("NODES", commands::build_table(&nodes)),
+            ("NODES", commands::build_table(&nodes, format)),
+            ("POOLS", commands::build_table(&pools, format)),
+            ("RESERVATIONS", commands::build_table(&reservations, format)),
+            ("EGRESSES", commands::build_table(&egresses, format)),
+            ("FLOATING IPS", commands::build_table(&floating_ips, format)),
         ];
         let tables = tables
             .into_iter()
@@ -359,20 +354,24 @@ impl Overview {
         })
     }
 
-    /// Prints the tables, then explains each reservation that waits and each egress IP that has no
-    /// Node.
+    /// Prints the problems, and then the tables, which mark them too.
     async fn print(&self, client: &Client, is_example: bool) -> Result<(), Failure> {
+        self.print_problems(client, is_example).await?;
         for (title, table) in &self.tables {
-            print_lines(format_args!("{title}\n{table}\n"))?;
+            print_view(format_args!("{title}\n{table}\n"))?;
         }
+        Ok(())
+    }
 
+    /// Explains each reservation that waits and each egress IP that has no Node.
+    async fn print_problems(&self, client: &Client, is_example: bool) -> Result<(), Failure> {
         let mut faults = Vec::new();
         for reservation in &self.reservations {
             if let Some(wait) = &reservation.waiting {
                 let v1::Reservation {
                     namespace, name, ..
                 } = reservation;
-                faults.push(escape::line(format_args!(
+                faults.push(commands::list_facts(&format!(
                     "{namespace}/{name} waits: {}",
                     wait.text
                 )));
@@ -384,7 +383,9 @@ impl Overview {
         for address in unplaced.filter_map(|placement| placement.address.as_ref()) {
             let reading = ReadOptions::default();
             let answer = commands::fetch_explanations(client, address, "Address", reading).await?;
-            faults.extend(answer.items.iter().map(commands::explanation));
+            for item in &answer.items {
+                faults.push(commands::explanation(item, Format::Table));
+            }
         }
 
         if faults.is_empty() {
@@ -395,7 +396,7 @@ impl Overview {
         } else {
             ""
         };
-        print_lines(format_args!("PROBLEMS{remark}\n{}\n", faults.join("\n")))
+        print_view(format_args!("PROBLEMS{remark}\n{}\n", faults.join("\n")))
     }
 
     /// Suggests subcommands to try from another terminal.

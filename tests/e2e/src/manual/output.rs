@@ -2,14 +2,10 @@
 //!
 //! Both must have the same lines with the same words. Only these may differ, because they change
 //! from run to run: the widths of columns, ages, times, revisions, IDs, which Node or replica was
-//! chosen, the counters in a table of replicas, and whether a pool or its user reached the ledger
-//! last. A shown line `...` stands for any lines.
+//! chosen, and the counters in a table of replicas. A shown line `...` stands for any lines.
 
 const NODE: &str = "<node>";
 const REPLICA: &str = "<replica>";
-/// Watches of two kinds have no common order. If a pool and its user are applied together, the
-/// later of these commands allocates the IP.
-const ALLOCATING_COMMANDS: [&str; 2] = ["Reserve", "ApplyPool"];
 /// Container IDs are shortened to this many digits or more.
 const ID_LENGTH_MIN: usize = 12;
 
@@ -51,9 +47,6 @@ fn normalize(line: &str) -> String {
         .filter(|first| is_replica(first));
     let line = replica.map_or_else(|| line.to_owned(), |name| line.replace(name, REPLICA));
 
-    // Both allocating commands must have the same number of words.
-    let line = line.replace("Apply Pool", "ApplyPool");
-
     let mut words = Vec::new();
     let mut previous = "";
     for word in line.split_whitespace() {
@@ -68,25 +61,7 @@ fn normalize(line: &str) -> String {
         previous = bare;
     }
 
-    mask_allocating_command(&mut words);
     words.join(" ")
-}
-
-/// Masks the command that began a `Held` interval of the history, and the command's object.
-fn mask_allocating_command(words: &mut [String]) {
-    let [_address, what, rest @ ..] = words else {
-        return;
-    };
-    if what != "Held" {
-        return;
-    }
-
-    let command = rest
-        .iter_mut()
-        .skip_while(|word| !ALLOCATING_COMMANDS.contains(&word.as_str()));
-    for word in command.take(2) {
-        "<allocation>".clone_into(word);
-    }
 }
 
 fn is_replica(word: &str) -> bool {

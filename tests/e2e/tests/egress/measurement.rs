@@ -155,8 +155,11 @@ pub fn the_step_at_which_connections_stop_is_reported(lab: &mut Lab) {
             &format!("explain egress {pod}"),
         ] {
             let printed = lab.replicas.holdfast(command);
+
+            // `explain` gives each clause and sentence a line.
+            let mut facts = message.split("; ").flat_map(|clause| clause.split(". "));
             assert!(
-                printed.contains(&message),
+                facts.all(|fact| printed.contains(fact)),
                 "{command} lacks {message:?}:\n{printed}"
             );
         }

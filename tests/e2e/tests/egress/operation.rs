@@ -191,15 +191,12 @@ pub fn verbs_and_metrics_show_what_is_realised(lab: &mut Lab) {
     }
     for (verb, words) in [
         (
-            "egress list",
+            "egress list -o wide",
             "programmed since packets 10.88.200.1 fd88::e:1 node2",
         ),
-        (
-            "egress get main",
-            "programmed since packets 10.88.200.1 fd88::e:1 node2",
-        ),
-        ("node list", "session lease active"),
-        ("node get node2", "session lease active 10.88.200.1"),
+        ("egress get main", "programmed 10.88.200.1 fd88::e:1 node2"),
+        ("node list -o wide", "session lease active"),
+        ("node get node2", "session active 10.88.200.1"),
     ] {
         let printed = lab.replicas.holdfast(verb);
         println!("$ holdfast {verb}\n{printed}");

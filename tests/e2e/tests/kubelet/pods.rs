@@ -324,7 +324,7 @@ async fn a_pod_that_moves_is_announced(replicas: &mut Pods) {
             assert!(is_reachable(address));
         }
         let history = replicas
-            .holdfast(&format!("history {}", former.addresses[0]))
+            .holdfast(&format!("history {} -o wide", former.addresses[0]))
             .expect(0)
             .out;
         println!("{history}");
