@@ -22,7 +22,7 @@ const SOURCES: [&str; 14] = [
     "options/readiness-gate/policy.yaml",
     ":!crds*/kustomization.yaml",
     ":!group/kustomization.yaml",
-    ":!options/egress-gateway/kustomization.yaml",
+    ":!options/*/kustomization.yaml",
 ];
 
 /// The path and the text of each copy.

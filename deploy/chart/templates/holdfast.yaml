@@ -254,10 +254,6 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
     {{- with include "holdfast.updateStrategy" $values.agent.updateStrategy | fromJson }}
       {{- $_ := set $object.spec "updateStrategy" . }}
     {{- end }}
-  {{- else if and $values.prometheus (eq $object.kind "NetworkPolicy") }}
-    {{- $patches := (fromYaml ($.Files.Get "files/options/prometheus/kustomization.yaml")).patches }}
-    {{- $rule := (first (fromYamlArray (first $patches).patch)).value }}
-    {{- $_ := set $object.spec "ingress" (append $object.spec.ingress $rule) }}
   {{- else if eq $object.kind "StatefulSet" }}
     {{- $container := first $object.spec.template.spec.containers }}
     {{- if $avoidsDns }}

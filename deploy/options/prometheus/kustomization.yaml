@@ -19,18 +19,3 @@ replacements:
           - metadata.namespace
         options:
           create: true
-patches:
-  - target:
-      kind: NetworkPolicy
-      name: holdfast
-    patch: |-
-      - op: add
-        path: /spec/ingress/-
-        value:
-          from:
-            - namespaceSelector: {}
-              podSelector:
-                matchLabels:
-                  app.kubernetes.io/name: prometheus
-          ports:
-            - port: 7680

@@ -1,6 +1,7 @@
 # `cargo xtask generate` copies this from deploy/group/network-policy.yaml.
-# Only the gRPC port is reachable from other machines, and it requires TLS and authentication.
+# The gRPC port requires TLS and authentication.
 # It is open to all sources because a NetworkPolicy cannot select hostNetwork Pods.
+# The metrics port is open to Prometheus, with or without its Operator.
 # Kubelet probes are not subject to the policy.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -14,3 +15,10 @@ spec:
   ingress:
     - ports:
         - port: 7601
+    - from:
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/name: prometheus
+      ports:
+        - port: 7680
