@@ -17,6 +17,13 @@ patches:
   - path: host-network.yaml
     target:
       kind: StatefulSet|Job
+  # In the host network, a port-forward reaches every loopback port of the Node. options/viewer-port-forward undoes this.
+  - target:
+      kind: Role
+      name: holdfast-viewer
+    patch: |-
+      - {op: test, path: /rules/3/resources, value: [pods/portforward]}
+      - {op: remove, path: /rules/3}
   # Only this Pod Security level allows hostNetwork and hostPath volumes.
   - patch: |-
       apiVersion: v1

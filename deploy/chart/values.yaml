@@ -59,6 +59,9 @@ runbookUrl: ""
 # Run the replicas and certificate Jobs in the host network, so that they need no Pod network, DNS or Ready Node.
 # Implied by agents with IPAM, unless they install no network (agent.manageNetworks alone) and the storage is not local.
 hostNetwork: false
+# Let the Role holdfast-viewer port-forward even if the replicas use the host network, where that reaches every loopback port
+# of their Nodes. See docs/operations/security.md#replicas-in-the-host-network.
+viewerPortForward: false
 agent:
   # Run the agent DaemonSet, which egressGateway also does. Requires mode=standalone.
   enabled: false

@@ -10,11 +10,6 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get]
-  # Kubernetes 1.35 and later also require `create`.
-  - apiGroups: [""]
-    resources: [pods/portforward]
-    resourceNames: [holdfast-0, holdfast-1, holdfast-2, holdfast-3, holdfast-4]
-    verbs: [get, create]
   # The CA bundle, for clients that authenticate with a token.
   - apiGroups: [""]
     resources: [configmaps]
@@ -24,6 +19,12 @@ rules:
     resources: [secrets]
     resourceNames: [holdfast-viewer]
     verbs: [get]
+  # deploy/agent and the chart remove this last rule if the replicas use the host network.
+  # Kubernetes 1.35 and later also require `create`.
+  - apiGroups: [""]
+    resources: [pods/portforward]
+    resourceNames: [holdfast-0, holdfast-1, holdfast-2, holdfast-3, holdfast-4]
+    verbs: [get, create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

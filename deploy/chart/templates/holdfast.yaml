@@ -190,6 +190,11 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
       {{- $patch := replace "system:serviceaccount:holdfast:holdfast-agent" $agent ($.Files.Get "files/agent/roles.yaml") }}
       {{- $_ := set $object "data" (fromYaml $patch).data }}
     {{- end }}
+  {{- else if and (eq $object.kind "Role") (eq $object.metadata.name "holdfast-viewer") }}
+    {{- /* In the host network, a port-forward reaches every loopback port of the Node. That rule is the last. */ -}}
+    {{- if and (or $hostNetwork $values.pod.hostNetwork) (not $values.viewerPortForward) }}
+      {{- $_ := set $object "rules" (initial $object.rules) }}
+    {{- end }}
   {{- else if and $gateway (eq $object.kind "ClusterRole") (eq $object.metadata.name "holdfast") }}
     {{- range fromYamlArray ($.Files.Get "files/options/egress-gateway/role.yaml") }}
       {{- $_ := set $object "rules" (append $object.rules .value) }}

@@ -25,6 +25,17 @@ pub fn role_binding_remedy(namespace: &str) -> String {
     )
 }
 
+/// The error for a forbidden port-forward. The caller has read the StatefulSet already, so it is
+/// most likely a viewer, whom [`role_binding_remedy`] would not help.
+pub fn port_forward_refusal(namespace: &str) -> String {
+    format!(
+        "you may not forward ports of Pods in the Namespace {namespace}; if the replicas use the host network, \
+         the Role holdfast-viewer does not allow that: use --endpoints holdfast.{namespace}.svc:7601 with the \
+         certificate in the Secret holdfast-viewer, or ask for the Role holdfast-operator or the chart value \
+         viewerPortForward=true (see docs/operations/security.md)"
+    )
+}
+
 /// Converts an API error. A 403 gets the remedy.
 pub fn api_error(what: &str, error: &kube::Error, remedy: &str) -> Failure {
     match error {

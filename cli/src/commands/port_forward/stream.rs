@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, Client};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
-use super::errors::{is_forbidden, role_binding_remedy};
+use super::errors::{is_forbidden, port_forward_refusal};
 
 /// The timeout for opening a connection, which passes through the API server and the kubelet to the
 /// replica.
@@ -30,12 +30,7 @@ pub fn connector(client: Client, namespace: String) -> Connect {
             let opened = open_port_forward(&pods, &address).await;
             let stream = opened.map_err(|error| {
                 io::Error::other(match error {
-                    error if is_forbidden(&error) => {
-                        let may_not = format!(
-                            "you may not forward ports of Pods in the Namespace {namespace}"
-                        );
-                        format!("{may_not}; {}", role_binding_remedy(&namespace))
-                    }
+                    error if is_forbidden(&error) => port_forward_refusal(&namespace),
                     // The kubelet's error has only a message.
                     kube::Error::Api(status) => status.message,
                     error => cause(&error),
