@@ -36,6 +36,10 @@ roles: {}
 options: {}
 # envFrom of the replicas, such as `- secretRef: {name: archive}` for the AWS_* credentials of a backup archive
 envFrom: []
+# Further volumes of the replicas, such as an S3 server's CA or a backup archive. See docs/operations/backup-and-restore.md#archive-continuously.
+extraVolumes: []
+# The mounts of those volumes in the replicas' container
+extraVolumeMounts: []
 # Resource requests and limits of the replicas and their init container. If set, they replace those in deploy/group/statefulset.yaml.
 resources: {}
 jobs:

@@ -250,6 +250,7 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
     {{- end }}
     {{- include "holdfast.checkContainers" (dict "pod" $values.agent.pod "prefix" "agent." "container" $container.name) }}
     {{- $_ := mergeOverwrite $pod (pick $values.pod "imagePullSecrets") (deepCopy $values.agent.pod) }}
+    {{- include "holdfast.checkVolumes" (dict "workload" $object "remedy" "agent.pod.volumes replaces the chart's volumes, so it must list them too") }}
     {{- with $values.agent.networks }}
       {{- /* A kubelet takes a minute or more to update a mounted ConfigMap, which `helm --wait` would not wait for. */ -}}
       {{- $_ := set $object.spec.template.metadata "annotations" (dict "checksum/networks" (toJson . | sha256sum)) }}
@@ -329,6 +330,10 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
   {{- end }}
 
   {{- if eq $object.kind "StatefulSet" }}
+    {{- include "holdfast.addVolumes" (dict "pod" $object.spec.template.spec "values" $values) }}
+    {{- $remedy := "Add volumes with extraVolumes, each under a name of its own, because pod.volumes replaces the chart's volumes" }}
+    {{- include "holdfast.checkVolumes" (dict "workload" $object "remedy" $remedy) }}
+
     {{- $checksum := toJson $object.spec.template | replace (toJson $image) "" | sha256sum }}
     {{- $_ := set $object.metadata "annotations" (dict "checksum/pod-template" $checksum) }}
     {{- $claim := (first $object.spec.volumeClaimTemplates).spec }}
