@@ -110,6 +110,7 @@ agent:
   # Annotations for the agents' Pods
   podAnnotations: {}
   # The DaemonSet's update strategy, such as `rollingUpdate: {maxUnavailable: 10%}` or `type: OnDelete`. maxSurge must be 0.
+  # With OnDelete, Helm 4 needs `--wait=legacy` instead of `--wait`.
   # If empty, one agent restarts at a time. A faster rollout can stop most witnesses at once. If there is no leader just then,
   # egress IPs stop until one is back, and none fails over until those agents are. See docs/operations/upgrade.md#speed-up-the-agents-rollout.
   updateStrategy: {}
