@@ -16,5 +16,7 @@ apiVersion: crd.antrea.io/v1beta1
 kind: Egress
 metadata: {name: db}
 spec:
-  appliedTo: {podSelector: {matchLabels: {app: db}}}
+  appliedTo:
+    namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: default}}
+    podSelector: {matchLabels: {app: db}}
   externalIPPool: lan                               # one egress IP for all of them

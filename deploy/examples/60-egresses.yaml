@@ -20,6 +20,8 @@ metadata:
   name: payments
 spec:
   appliedTo:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: shop}
     podSelector:
       matchLabels: {app: postgres}
   egressIP: 203.0.113.20
@@ -36,6 +38,8 @@ metadata:
   name: mirror
 spec:
   appliedTo:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: shop}
     podSelector:
       matchLabels: {app: kafka}
   egressIPs: ["", 198.51.100.35]
@@ -47,6 +51,8 @@ metadata:
   name: backup
 spec:
   appliedTo:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: cache}
     podSelector:
       matchLabels: {app: redis}
   externalIPPool: anywhere
@@ -59,6 +65,8 @@ metadata:
   name: lab-tests
 spec:
   appliedTo:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: shop}
     podSelector:
       matchLabels: {app: lab}
   externalIPPool: lab
@@ -70,6 +78,8 @@ metadata:
   name: legacy
 spec:
   appliedTo:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: shop}
     podSelector:
       matchLabels: {app: legacy}
   egressIP: 192.0.2.200

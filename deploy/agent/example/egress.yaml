@@ -15,6 +15,8 @@ metadata:
   name: db
 spec:
   appliedTo:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: default}
     podSelector:
       matchLabels: {app: db}
   externalIPPool: lan

@@ -49,6 +49,8 @@ apiVersion: crd.antrea.io/v1beta1
 kind: Egress
 metadata: {name: web}
 spec:
-  appliedTo: {podSelector: {matchLabels: {app: web}}}
+  appliedTo:
+    namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: default}}
+    podSelector: {matchLabels: {app: web}}
   externalIPPool: lan
   egressIP: 10.88.200.19
