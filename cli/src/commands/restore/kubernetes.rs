@@ -39,6 +39,8 @@ const REPLICAS_ANNOTATION: &str = "holdfast.dev/replicas-before-restore";
 /// The annotation that names the first member during step 4, so that an interrupted restore resumes
 /// there.
 const FIRST_MEMBER_ANNOTATION: &str = "holdfast.dev/restored-replica";
+/// The field manager that owns `spec.replicas` while a restore runs.
+const FIELD_MANAGER: &str = "holdfast-restore";
 /// The claim template of the data directory, as in `deploy/group/statefulset.yaml`.
 const VOLUME: &str = "data";
 /// The data directory. The kubelet expands this in a container's arguments.
@@ -261,6 +263,10 @@ impl Replicas {
         )
     }
 
+    fn sets(&self) -> Api<StatefulSet> {
+        Api::namespaced(self.client.clone(), &self.namespace)
+    }
+
     fn pods(&self) -> Api<Pod> {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
@@ -339,8 +345,12 @@ impl Replicas {
         }
         let read = async || client.member_list(v1::MemberListRequest {}).await.map(drop);
         retry("holdfast member list", read).await?;
-        self.scale(self.size, json!({FIRST_MEMBER_ANNOTATION: null}))
-            .await?;
+
+        let what = format!("StatefulSet {}", self.set.name_any());
+        retry(&what, async || {
+            self.finish().await.map_err(|error| cause(&error))
+        })
+        .await?;
         print_lines(format_args!(
             "restored: the members are {}",
             names.join(", ")
@@ -351,11 +361,38 @@ impl Replicas {
         let patch = Patch::Merge(
             json!({"metadata": {"annotations": annotations}, "spec": {"replicas": to}}),
         );
-        let sets = Api::<StatefulSet>::namespaced(self.client.clone(), &self.namespace);
+        let params = PatchParams {
+            field_manager: Some(FIELD_MANAGER.to_owned()),
+            ..PatchParams::default()
+        };
+
         let name = self.set.name_any();
-        sets.patch(&name, &PatchParams::default(), &patch)
+        self.sets()
+            .patch(&name, &params, &patch)
             .await
             .map_err(api_error(&format!("StatefulSet {name}")))?;
+        Ok(())
+    }
+
+    /// Marks the restore as complete, and leaves `spec.replicas` without an owner. Otherwise a
+    /// server-side apply that changes the field, such as Helm 4's, would fail with a conflict.
+    ///
+    /// Applying the StatefulSet without the field would give it up too, but reset it to 1.
+    async fn finish(&self) -> Result<(), kube::Error> {
+        let name = self.set.name_any();
+        let mut set = self.sets().get(&name).await?;
+        set.managed_fields_mut()
+            .retain(|entry| entry.manager.as_deref() != Some(FIELD_MANAGER));
+
+        // The list is replaced as a whole, so nobody may have written in between.
+        let patch = Patch::Merge(json!({"metadata": {
+            "resourceVersion": set.resource_version(),
+            "managedFields": set.managed_fields(),
+            "annotations": {FIRST_MEMBER_ANNOTATION: null},
+        }}));
+        self.sets()
+            .patch(&name, &PatchParams::default(), &patch)
+            .await?;
         Ok(())
     }
 
