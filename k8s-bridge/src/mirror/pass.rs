@@ -40,7 +40,7 @@ pub struct Context {
     pub status_budget: RateLimit,
     pub byte_budget: ByteRateLimit,
     /// The limit on the statuses that Pods wait for, if tenants are rate-limited.
-    pub pods_budget: Option<PodRateLimit>,
+    pub pods_budget: Option<Arc<PodRateLimit>>,
 }
 
 impl Context {
@@ -51,12 +51,11 @@ impl Context {
         queues: Arc<WorkQueues>,
         feedback: Arc<Feedback>,
         status_rate: u64,
-        pace_tenants: bool,
+        pods_budget: Option<Arc<PodRateLimit>>,
     ) -> Context {
         let spec_budget = RateLimit::new(200, 400);
         let status_budget = RateLimit::new(200, 400);
         let byte_budget = ByteRateLimit::new(status_rate);
-        let pods_budget = pace_tenants.then(|| PodRateLimit::new(status_rate));
         Context {
             objects,
             queues,

@@ -2,16 +2,18 @@
 //! Egresses.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
     Awaited, SpecDiff, awaited, chosen_address_was_removed, compare, complete,
-    differs_only_in_pruned_count, is_newer, is_newer_in, is_up_to_date, json_bytes, pruned_count,
-    put_egress_ready, put_selected_pods, spec_is_not_written, time_of,
+    differs_only_in_pruned_count, is_newer, is_newer_in, is_up_to_date, json_bytes, left_out,
+    pruned_count, put_egress_ready, put_selected_pods, spec_is_not_written, time_of,
 };
 use holdfast_statemachine::Name;
+use holdfast_statemachine::command::StatefulSetId;
 use jiff::Timestamp;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -29,6 +31,8 @@ use crate::ledger::term_ledger::TermLedger;
 
 /// The most writes in one pass while they fail with conflicts.
 const ATTEMPTS: usize = 4;
+/// How often a pool's writer checks whether the ledger has completed a large reservation.
+const GRANT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Writes whole statuses, and the addresses that the ledger chose for Egresses.
 pub struct Standalone {
@@ -40,6 +44,54 @@ impl Standalone {
     /// With a gateway, an Egress's status follows the agents' reports.
     pub fn new(ledger: TermLedger, gateway: Option<Arc<GatewayStatus>>) -> Standalone {
         Standalone { ledger, gateway }
+    }
+
+    /// Who waits for the update of a status.
+    fn classify_update(
+        &self,
+        pass: &Pass<Option<Value>>,
+        live: &Live,
+        wanted: &WantedStatus,
+        now: Instant,
+    ) -> Awaited {
+        // Between two truncated lists, entries come and go with the Pods.
+        if !wanted.is_whole && left_out(&live.status) > 0 {
+            return Awaited::ByNobody;
+        }
+
+        let mut namespaces = match awaited(pass.key.kind, &live.status, &wanted.status) {
+            Awaited::ByPods(namespaces) if pass.context.pods_budget.is_some() => namespaces,
+            awaited => return awaited,
+        };
+
+        // The ledger grants a large StatefulSet in many steps. A write for each would use up its
+        // Namespace's limit, and delay the last. So only the complete grant counts as awaited.
+        let count = namespaces.len();
+        namespaces.retain(|namespace| !self.is_granting_in(namespace));
+        if namespaces.len() < count {
+            // The last step may not change this pool, and then nothing else queues it.
+            pass.requeue_at(now + GRANT_POLL_INTERVAL, now);
+        }
+
+        if namespaces.is_empty() {
+            Awaited::ByNobody
+        } else {
+            Awaited::ByPods(namespaces)
+        }
+    }
+
+    /// Whether the ledger has yet to allocate the rest of a reservation in this Namespace.
+    fn is_granting_in(&self, namespace: &Name) -> bool {
+        let first = StatefulSetId {
+            namespace: namespace.clone(),
+            name: Name::default(),
+        };
+        self.ledger.read(|ledger| {
+            let reservations = ledger.tables().reservations().range(first..);
+            reservations
+                .take_while(|(id, _)| id.namespace == *namespace)
+                .any(|(_, row)| row.pending.is_some_and(|pending| pending.plan))
+        })
     }
 
     fn has_status_from_later_leader(&self, live: &Live, wanted: &WantedStatus) -> bool {
@@ -237,10 +289,10 @@ impl Strategy for Standalone {
             }
 
             let bytes = json_bytes(&wanted.status);
-            let awaited = match (&other, wanted.is_whole) {
-                (Some(_), _) => Awaited::ByOthers,
-                (None, true) => awaited(pass.key.kind, &live.status, &wanted.status),
-                (None, false) => Awaited::ByNobody,
+            let awaited = if other.is_some() {
+                Awaited::ByOthers
+            } else {
+                self.classify_update(pass, &live, &wanted, now)
             };
             if let Some(at) = pass.reserve_status_write(bytes, awaited, now) {
                 return Next::At(at);

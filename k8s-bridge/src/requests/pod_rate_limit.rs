@@ -1,4 +1,5 @@
-//! An optional rate limit on the status writes that Pods are waiting for.
+//! A rate limit on the status writes that tenants cause: those of pools that Pods are waiting for,
+//! and those of Reservations.
 //!
 //! These writes bypass the byte rate limit. Without a limit of their own, a user who creates
 //! StatefulSets in a loop causes a large pool's status to be written ten times a second.

@@ -32,6 +32,7 @@ use crate::mirror::floating::FloatingWriter;
 use crate::mirror::{Context, Feed, RecordWriter, Reservations, Standalone};
 use crate::pods::PodView;
 use crate::reconcile::{Readiness, Reconciler, Services};
+use crate::requests::PodRateLimit;
 use crate::watch::{Informer, Objects, WatchEvent, WorkQueues};
 
 /// The state that the bridge's tasks share during one term. Each task gets only the parts that it
@@ -41,6 +42,8 @@ pub struct LeaderSession {
     objects: Arc<Objects>,
     queues: Arc<WorkQueues>,
     feedback: Arc<Feedback>,
+    /// The limit that pools and Reservations share, if tenants are rate-limited.
+    pods_budget: Option<Arc<PodRateLimit>>,
 }
 
 impl LeaderSession {
@@ -54,7 +57,7 @@ impl LeaderSession {
         restores: &RestoreDetector,
     ) -> SessionEnd {
         let (recorder, events) = Recorder::new(report.clone());
-        let session = LeaderSession::new(ledger, client, recorder, &report);
+        let session = LeaderSession::new(ledger, client, recorder, &report, options);
 
         // Adoption begins before anything is listed. From then on the ledger allocates no address
         // that a Kubernetes object already claims.
@@ -161,6 +164,7 @@ impl LeaderSession {
         client: Client,
         recorder: Recorder,
         report: &Arc<Report>,
+        options: &Options,
     ) -> LeaderSession {
         let reader = ledger.clone();
         let objects = Objects::new(client).with_reservations(move |id| {
@@ -177,6 +181,9 @@ impl LeaderSession {
             objects: Arc::new(objects),
             queues: Arc::default(),
             feedback: Arc::new(Feedback::new(recorder, report.clone())),
+            pods_budget: options
+                .pace_tenants
+                .then(|| Arc::new(PodRateLimit::new(options.status_rate))),
         }
     }
 
@@ -233,7 +240,7 @@ impl LeaderSession {
             queues,
             feedback,
             options.status_rate,
-            options.pace_tenants,
+            self.pods_budget.clone(),
         ));
         self.feedback
             .report
@@ -292,8 +299,13 @@ impl LeaderSession {
     fn run_reservation_writer(&self, lists: &[InitialList]) -> impl Future<Output = ()> + use<> {
         let ledger = self.ledger.clone();
         let objects = self.objects.clone();
-        let reservations =
-            Reservations::new(ledger, objects, self.queues.clone(), self.feedback.clone());
+        let reservations = Reservations::new(
+            ledger,
+            objects,
+            self.queues.clone(),
+            self.feedback.clone(),
+            self.pods_budget.clone(),
+        );
         let addresses = lists
             .iter()
             .filter(|list| Lane::of(list.kind) == Lane::Addresses)

@@ -21,8 +21,8 @@ pub struct Options {
     /// The rate limit on all status writes together, in bytes per second. Within
     /// [`Options::STATUS_RATES`].
     pub status_rate: u64,
-    /// Whether the writes that Pods wait for are rate-limited per Namespace. Otherwise they are
-    /// never delayed.
+    /// Whether the writes that Pods wait for, and those of Reservations, are rate-limited in bytes
+    /// per Namespace.
     pub pace_tenants: bool,
     /// How often the leader rechecks the mode's prerequisites, and scans for Warnings to repeat.
     /// Within [`Options::RECHECK_PERIODS`].
@@ -55,7 +55,7 @@ impl Default for Options {
             node_stable: Duration::ZERO,
             // etcd keeps 5 to 10 minutes of writes: at most 300 MiB of its usual 2 GiB.
             status_rate: 512 << 10,
-            pace_tenants: false,
+            pace_tenants: true,
             recheck_period: Duration::from_mins(1),
             gateway: None,
             has_read_only_records: false,

@@ -57,21 +57,25 @@ fn classify_reservation_changes(there: &Value, wanted: &Value) -> Awaited {
         if ordinal(item) == shown.and_then(|item| ordinal(item)) {
             continue;
         }
-        let of = |owner: &str| {
-            item.pointer(&format!("/owner/{owner}/namespace"))
-                .and_then(Value::as_str)
-        };
-        match of("statefulSet").or_else(|| of("pod")) {
-            Some(namespace) => drop(namespaces.insert(namespace.into())),
-            // Only operators give addresses to owners of other kinds.
-            None => return Awaited::ByOthers,
-        }
+
+        // An owner without a Namespace, such as an IPAMClaim, may be a tenant's too. Its address
+        // counts for the previous ordinal, or a loop of such owners would escape every limit.
+        let namespace = owner_namespace(item).or_else(|| owner_namespace(shown?));
+        namespaces.extend(namespace.map(Name::from));
     }
+
     if namespaces.is_empty() {
         Awaited::ByNobody
     } else {
         Awaited::ByPods(namespaces)
     }
+}
+
+/// The Namespace of the StatefulSet or the Pod that owns an entry.
+fn owner_namespace(item: &Value) -> Option<&str> {
+    item.pointer("/owner/statefulSet/namespace")
+        .or_else(|| item.pointer("/owner/pod/namespace"))?
+        .as_str()
 }
 
 /// The conditions that respond to the spec. `Exhausted` is excluded: it changes with address usage.
@@ -155,6 +159,11 @@ mod tests {
             (
                 "the address is another owner's",
                 with(&[entry("10.0.0.2", None, Some("vm"))]),
+                pods(),
+            ),
+            (
+                "the address is an IPAMClaim's",
+                with(&[json!({"ipAddress": "10.0.0.2", "owner": {"name": "IPAMClaim vms/a"}})]),
                 pods(),
             ),
             (

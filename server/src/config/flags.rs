@@ -187,7 +187,7 @@ pub struct Flags {
     pub(super) node_stable: Option<String>,
     /// Rate limit for status writes to the Kubernetes API, in bytes per second over all objects,
     /// 64KiB to 1GiB. It protects etcd. Writes that a Pod or an Egress waits for count against it,
-    /// but are not delayed [default: 512KiB]
+    /// but only --pace-tenants delays them [default: 512KiB]
     #[arg(
         long,
         env = "HOLDFAST_STATUS_RATE",
@@ -195,9 +195,9 @@ pub struct Flags {
         help_heading = "Kubernetes"
     )]
     pub(super) status_rate: Option<ByteSize>,
-    /// Also rate-limit the status writes that Pods wait for: each Namespace gets half of
-    /// --status-rate, and all together twice that rate, after a burst. Set it if tenants are
-    /// untrusted, because StatefulSets created in a loop can fill etcd
+    /// Rate-limit the status writes for new reservations: each Namespace gets half of
+    /// --status-rate, and all together twice that rate, after a burst. Without it, StatefulSets
+    /// created in a loop can fill etcd [default: true in mode standalone, false in mode antrea]
     #[arg(long, env = "HOLDFAST_PACE_TENANTS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false", help_heading = "Kubernetes")]
     pub(super) pace_tenants: Option<bool>,

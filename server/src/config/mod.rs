@@ -470,7 +470,8 @@ impl Flags {
             node_grace,
             node_stable,
             status_rate,
-            pace_tenants: self.pace_tenants.unwrap_or(false),
+            // Antrea's agents read a Pod's reservation from the status, so a delay would change its IP.
+            pace_tenants: self.pace_tenants.unwrap_or(mode == Mode::Standalone),
             recheck_period,
             gateway: None,
             has_read_only_records: !self.write_records.unwrap_or(true),
@@ -733,6 +734,20 @@ mod tests {
         ] {
             let error = resolve(file).expect_err(file).to_string();
             assert!(error.contains("mode: antrea is not allowed"), "{error}");
+        }
+    }
+
+    #[test]
+    fn tenants_are_paced_by_default_only_in_mode_standalone() {
+        for (file, expected) in [
+            ("kubernetes = 'standalone'", true),
+            ("kubernetes = 'standalone'\npace-tenants = false", false),
+            ("kubernetes = 'antrea'", false),
+            ("kubernetes = 'antrea'\npace-tenants = true", true),
+        ] {
+            let flags: Flags = toml::from_str(file).expect("valid TOML");
+            let options = flags.bridge_options().expect(file).expect("a bridge");
+            assert_eq!(options.pace_tenants, expected, "{file}");
         }
     }
 

@@ -16,7 +16,7 @@ use holdfast_statemachine::command::{OwnerRef, ReleaseGrant, ReleaseReservation,
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::cache::{ReservationCache, Views};
 use super::view::View;
@@ -27,6 +27,7 @@ use crate::events::feedback::Feedback;
 use crate::in_memory::InMemory;
 use crate::ledger::any_ledger::AnyLedger;
 use crate::ledger::term_ledger::TermLedger;
+use crate::requests::PodRateLimit;
 use crate::watch::{Objects, WorkQueues};
 
 const PATH: &str = "/apis/holdfast.dev/v1beta1/namespaces/db/reservations/pg";
@@ -39,6 +40,7 @@ struct Fixture {
     objects: Arc<Objects>,
     feedback: Arc<Feedback>,
     shown: Arc<ReservationCache>,
+    budget: Arc<PodRateLimit>,
     made: watch::Receiver<Vec<Made>>,
     /// They end when it is dropped.
     tasks: JoinSet<()>,
@@ -72,11 +74,13 @@ impl Fixture {
             Arc::new(namespace),
         );
         let term_ledger = TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c");
+        let budget = Arc::new(PodRateLimit::new(512 << 10));
         let reservations = Reservations::new(
             term_ledger,
             objects.clone(),
             queues.clone(),
             feedback.clone(),
+            Some(budget.clone()),
         );
         let shown = reservations.reservation_cache.clone();
         *shown.lock() = Some(Views::new());
@@ -90,6 +94,7 @@ impl Fixture {
             objects,
             feedback,
             shown,
+            budget,
             tasks,
         };
         fixture.show();
@@ -230,6 +235,25 @@ async fn granted(when_deleted: &str) -> Fixture {
     fixture.show();
     assert_eq!(fixture.settled().await, 2);
     fixture
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_status_counts_against_the_limit_of_its_namespace_and_waits_for_it() {
+    let mut fixture = granted("release").await;
+    let begin = Instant::now();
+    assert!(fixture.budget.utilization(begin) > 0.0);
+
+    // The Namespace's burst of 32 MiB, and its rate for 4 s.
+    fixture
+        .budget
+        .charge(begin, 33 << 20, &["db".into()].into());
+    fixture.apply(vec![set(2, "release")]);
+
+    assert_eq!(
+        fixture.requests(3, 1).await,
+        ["PUT reservations/pg/status 200"]
+    );
+    assert_eq!(begin.elapsed().as_secs(), 4);
 }
 
 #[tokio::test]
@@ -440,6 +464,7 @@ async fn a_missing_crd_is_reported_until_it_is_installed() {
         objects,
         queues.clone(),
         fixture.feedback.clone(),
+        None,
     );
     fixture.tasks.spawn(reservations.run());
     let report = fixture.feedback.report.clone();

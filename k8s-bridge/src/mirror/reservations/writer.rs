@@ -1,12 +1,14 @@
 //! Writes each Reservation that differs from its desired state.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_k8s_objects::key::Key;
-use holdfast_k8s_status::{Observed, complete, is_newer_in, shows_reservation};
+use holdfast_k8s_status::{Observed, complete, is_newer_in, json_bytes, shows_reservation};
+use serde_json::Value;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::cache::ReservationCache;
 use super::requests;
@@ -15,7 +17,7 @@ use super::wanted::{DesiredReservation, ListingUnknown, Owner, build_desired_res
 use crate::events::feedback::Feedback;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::requests::Failure;
-use crate::requests::RateLimit;
+use crate::requests::{PodRateLimit, RateLimit};
 use crate::watch::{Objects, WorkQueues};
 
 /// The rate limit in requests per second, and also the burst.
@@ -29,6 +31,8 @@ pub struct Reservations {
     pub(super) feedback: Arc<Feedback>,
     pub(super) reservation_cache: Arc<ReservationCache>,
     rate_limit: RateLimit,
+    /// The limit in bytes, if tenants are rate-limited. A status may list thousands of ranges.
+    pods_budget: Option<Arc<PodRateLimit>>,
 }
 
 impl Reservations {
@@ -37,6 +41,7 @@ impl Reservations {
         objects: Arc<Objects>,
         queues: Arc<WorkQueues>,
         feedback: Arc<Feedback>,
+        pods_budget: Option<Arc<PodRateLimit>>,
     ) -> Reservations {
         let reservation_cache = Arc::default();
         let rate_limit = RateLimit::new(RATE, RATE);
@@ -47,6 +52,7 @@ impl Reservations {
             feedback,
             reservation_cache,
             rate_limit,
+            pods_budget,
         }
     }
 
@@ -161,13 +167,32 @@ impl Reservations {
             &there.status,
             Observed::Generation(there.generation),
         );
-        if !shows_reservation(&there.status, &status) {
-            self.wait_for_rate_limit().await;
-            self.cache_response(
-                key,
-                requests::put_status(client, key, &there, &status).await?,
-            );
+        if shows_reservation(&there.status, &status) {
+            return Ok(());
         }
+        self.write_status(key, &there, &status).await
+    }
+
+    /// Writes a status, or queues the Reservation again if its Namespace is over its limit. To wait
+    /// for that limit would hold up the other Namespaces.
+    async fn write_status(&self, key: &Key, there: &View, status: &Value) -> Result<(), Failure> {
+        if let Some(budget) = &self.pods_budget {
+            let now = Instant::now();
+            let bytes = json_bytes(status);
+            let namespaces = BTreeSet::from([key.namespace.clone()]);
+
+            let delay = budget.available_at(now, bytes, &namespaces) - now;
+            if !delay.is_zero() {
+                debug!(reservation = %key, bytes, ?delay, "the Namespace is over its rate limit; delaying the status");
+                self.queues.reservations.add_after(key.clone(), delay);
+                return Ok(());
+            }
+            budget.charge(now, bytes, &namespaces);
+        }
+
+        self.wait_for_rate_limit().await;
+        let written = requests::put_status(&self.objects.client, key, there, status).await?;
+        self.cache_response(key, written);
         Ok(())
     }
 

@@ -23,6 +23,7 @@ use crate::in_memory::InMemory;
 use crate::ledger::any_ledger::AnyLedger;
 use crate::ledger::term_ledger::TermLedger;
 use crate::mirror::{Context, Feed, Standalone, Writers};
+use crate::requests::PodRateLimit;
 use crate::watch::{Objects, WorkQueues};
 
 pub const CLUSTER: &str = "c";
@@ -62,7 +63,7 @@ impl Fixture {
         let made = api.made();
         let status_rate = 512 << 10;
         let gateway = Arc::default();
-        let pace_tenants = false;
+        let pace_tenants = true;
         Fixture {
             api,
             ledger,
@@ -114,7 +115,8 @@ impl Fixture {
             context.1,
             context.2,
             self.status_rate,
-            self.pace_tenants,
+            self.pace_tenants
+                .then(|| Arc::new(PodRateLimit::new(self.status_rate))),
         ));
         self.tasks.spawn(feed.run());
         for lane in Lane::ALL {

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use holdfast_fake_api::Made;
 use holdfast_k8s_objects::Kind;
+use holdfast_k8s_status::left_out;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::command::{ReleaseReservation, StatefulSetId};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::fixture::{Fixture, asked};
+use crate::ledger::Ledger;
 
 /// Ordinals of each StatefulSet. The status of their pool has about 20 KiB, which is not small.
 const REPLICAS: u32 = 180;
@@ -249,8 +251,10 @@ async fn time_to_show(fixture: &mut Fixture, namespace: &str, name: &str) -> Dur
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow: .ci/run runs it"]
-async fn a_first_reservation_is_never_held_back() {
-    let mut fixture = reserved(1).await;
+async fn without_pacing_a_first_reservation_is_never_held_back() {
+    let mut fixture = Fixture::new();
+    fixture.pace_tenants = false;
+    let mut fixture = reserved_in(fixture, 1).await;
     let written_bytes = make_sets_in_a_loop(&fixture, 60).await;
     assert!(
         written_bytes > 2 * 64 * RATE,
@@ -266,9 +270,7 @@ async fn a_first_reservation_is_never_held_back() {
 #[ignore = "slow: .ci/run runs it"]
 async fn a_rate_limited_tenant_cannot_fill_etcd_and_delays_only_itself() {
     const SECONDS: u64 = 150;
-    let mut fixture = Fixture::new();
-    fixture.pace_tenants = true;
-    let mut fixture = reserved_in(fixture, 1).await;
+    let mut fixture = reserved(1).await;
     let written_bytes = make_sets_in_a_loop(&fixture, SECONDS).await;
     // A burst of 64 s, half of the rate, and the budget of all other writes with its burst.
     let most = 64 * RATE + (RATE / 2 + RATE) * SECONDS + 8 * RATE;
@@ -280,4 +282,40 @@ async fn a_rate_limited_tenant_cannot_fill_etcd_and_delays_only_itself() {
     assert!(waited <= Duration::from_millis(300), "{waited:?}");
     let waited = time_to_show(&mut fixture, "loop", "last").await;
     assert!(waited <= Duration::from_secs(10), "{waited:?}");
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow: .ci/run runs it"]
+async fn one_stateful_set_of_any_size_shows_as_soon_as_the_ledger_has_granted_it() {
+    // The second nearly fills a status. The third is the largest, and its list is truncated.
+    for replicas in [1, 7_000, 10_000] {
+        let mut fixture = Fixture::new();
+        fixture.status_rate = RATE;
+        let mut large = pool(0);
+        large["spec"]["ipRanges"][0]["end"] = "10.0.63.250".into();
+        large["spec"]["subnetInfo"]["prefixLength"] = 16.into();
+        fixture.create("ippools/p0", &large);
+        fixture.start();
+        fixture.rest().await;
+
+        // The ledger is slow enough for a status write after each of its steps.
+        let set = stateful_set("pg", replicas, 0);
+        fixture.ledger.apply(vec![asked(Kind::StatefulSet, &set)]);
+        while fixture.ledger.read(|rows| {
+            let mut reservations = rows.tables().reservations().values();
+            reservations.any(|row| row.pending.is_some())
+        }) {
+            sleep(Duration::from_millis(100)).await;
+            fixture.ledger.pass_time(100);
+        }
+
+        sleep(Duration::from_millis(300)).await;
+        let made = fixture.requests(|_| true).await;
+        let shown = *written(&made, "ippools/p0").last().expect("a status");
+        let used = &shown["usage"]["used"];
+        assert!(
+            *used == replicas || left_out(shown) > 0,
+            "{used} of {replicas}"
+        );
+    }
 }

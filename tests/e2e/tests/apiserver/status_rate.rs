@@ -76,9 +76,9 @@ async fn what_nobody_waits_for_is_held_back_and_a_first_reservation_is_not() {
 
 /// How that budget holds a Namespace back takes minutes, and is tested in memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn first_reservations_have_a_budget_if_tenants_are_paced() {
+async fn first_reservations_have_a_budget_by_default() {
     let fixture = Fixture::empty().await;
-    let mut harness: Harness = fixture.start_group(&["--status-rate", "64KiB", "--pace-tenants"]);
+    let mut harness: Harness = fixture.start_group(&["--status-rate", "64KiB"]);
     let metrics = free_addresses(3);
     for (replica, at) in metrics.iter().enumerate() {
         harness.group.kill(replica);
