@@ -467,6 +467,61 @@ fn the_replicas_use_the_host_network_if_the_agents_may_install_a_network() {
 }
 
 #[test]
+fn viewers_may_port_forward_to_replicas_in_the_host_network_only_with_a_value() {
+    for (values, expected) in [
+        ("hostNetwork=false", true),
+        ("agent.egressGateway=true", true),
+        ("hostNetwork=true", false),
+        ("hostNetwork=true,viewerPortForward=null", false),
+        ("pod.hostNetwork=true", false),
+        ("agent.enabled=true", false),
+        ("agent.enabled=true,viewerPortForward=true", true),
+    ] {
+        let made = by_helm("holdfast", &[&format!("--set={values}")]);
+        let may_forward = |name: &str| {
+            let role = &made[&("Role".to_owned(), name.to_owned())];
+            role.to_string().contains("pods/portforward")
+        };
+
+        assert_eq!(may_forward("holdfast-viewer"), expected, "{values}");
+        assert!(may_forward("holdfast-operator"), "{values}");
+    }
+}
+
+#[test]
+fn a_component_restores_the_viewers_port_forward_as_the_value_does() {
+    let own = kustomization("deploy/agent", "viewer-port-forward", "holdfast");
+    let made = run(Command::new(tool("kubectl"))
+        .arg("kustomize")
+        .arg(own.path()));
+    let values = "--set=agent.enabled=true,viewerPortForward=true";
+
+    assert_eq!(by_helm("holdfast", &[values]), objects(&made.expect(0).out));
+}
+
+#[test]
+fn prometheus_may_scrape_without_its_operator_and_accepts_the_documented_relabelling() {
+    let made = by_helm("holdfast", &[]);
+    let policy = &made[&("NetworkPolicy".to_owned(), "holdfast".to_owned())];
+    let scrapers = json!({"matchLabels": {"app.kubernetes.io/name": "prometheus"}});
+    assert_eq!(
+        policy["spec"]["ingress"][1],
+        json!({"from": [{"namespaceSelector": {}, "podSelector": scrapers}], "ports": [{"port": 7680}]})
+    );
+
+    let page = include_str!("../../../../docs/operations/monitoring.md");
+    let job = page
+        .split("```")
+        .find_map(|block| block.strip_prefix("yaml\nscrape_configs:"))
+        .expect("the page has a job");
+    // Debian builds promtool without the discovery of Kubernetes.
+    let job = job.replace("kubernetes_sd_configs", "# kubernetes_sd_configs");
+    let config = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&config, format!("scrape_configs:{job}")).expect("writes");
+    run(Command::new(tool("promtool")).args(["check", "config", text(config.path())])).expect(0);
+}
+
+#[test]
 fn only_agents_with_ipam_may_write_to_directories_of_other_users() {
     for (values, expected) in [
         ("agent.ipam=true", json!(["DAC_OVERRIDE"])),

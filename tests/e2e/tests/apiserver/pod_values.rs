@@ -145,6 +145,24 @@ const REFUSED: &[(&str, &str)] = &[
         "agent.pod.containers[0].name=proxy,agent.pod.containers[0].image=proxy",
         r#"expected the container "agent" too"#,
     ),
+    (
+        "pod.volumes[0].name=ca",
+        r#"mounts the volume "certificates", which the StatefulSet would lack. Add volumes with extraVolumes"#,
+    ),
+    (
+        "agent.pod.volumes[0].name=ca",
+        "which the DaemonSet would lack. agent.pod.volumes replaces",
+    ),
+    ("extraVolumes[0].name=data", r#"two volumes named "data""#),
+    ("extraVolumes[0].name=roles", r#"two volumes named "roles""#),
+    (
+        "extraVolumeMounts[0].name=ca,extraVolumeMounts[0].mountPath=/ca",
+        r#"mounts the volume "ca", which the StatefulSet would lack"#,
+    ),
+    (
+        "extraVolumes[0].name=ca,extraVolumeMounts[0].name=ca,extraVolumeMounts[0].mountPath=/var/lib/holdfast/",
+        r#"would hide the volume "data""#,
+    ),
 ];
 
 fn template(helm: &str, args: &[&str]) -> Ran {
@@ -306,6 +324,52 @@ fn the_api_server_accepts_each_update_strategy() {
 }
 
 #[test]
+fn the_documented_ca_and_archive_are_mounted_beside_the_replicas_own_volumes() {
+    let control_plane = new_control_plane();
+    control_plane
+        .kubectl(&["create", "namespace", "holdfast"])
+        .expect(0);
+    let page = include_str!("../../../../docs/operations/backup-and-restore.md");
+    let examples: Vec<&str> = page
+        .split("```")
+        .filter_map(|block| block.strip_prefix("yaml\n"))
+        .filter(|values| values.contains("extraVolumes"))
+        .collect();
+    assert_eq!(examples.len(), 2);
+    let names = |list: &Value| -> Vec<Value> {
+        let items = list.as_array().expect("a list");
+        items.iter().map(|item| item["name"].clone()).collect()
+    };
+
+    for (values, name) in examples.into_iter().zip(["s3-ca", "archive"]) {
+        for helm in HELMS {
+            let objects = render_and_validate(&control_plane, helm, values);
+            let set = objects
+                .iter()
+                .find(|object| object["kind"] == "StatefulSet");
+            let pod = &set.expect("a StatefulSet")["spec"]["template"]["spec"];
+
+            assert_eq!(names(&pod["volumes"]), ["certificates", "roles", name]);
+            assert_eq!(
+                names(&pod["containers"][0]["volumeMounts"]),
+                ["data", "certificates", "roles", name]
+            );
+        }
+    }
+}
+
+#[test]
+fn pod_volumes_that_include_the_charts_own_are_accepted() {
+    let volumes = r#"--set-json=pod.volumes=[
+        {"name": "certificates", "secret": {"secretName": "mine"}},
+        {"name": "roles", "configMap": {"name": "holdfast-roles"}}]"#;
+    for helm in HELMS {
+        let manifest = template(helm, &[volumes]).expect(0).out;
+        assert!(manifest.contains("secretName: mine"), "{helm}");
+    }
+}
+
+#[test]
 fn a_bad_value_is_refused_with_its_name_and_what_is_allowed() {
     for helm in HELMS {
         for &(values, reason) in REFUSED {
@@ -323,6 +387,7 @@ fn null_and_empty_values_change_nothing() {
             "podLabels=null,podAnnotations=null,resources=null,jobs=null,image.pullPolicy=null",
             "agent.podLabels=null,agent.podAnnotations=null,agent.resources=null,agent.image=null,agent.updateStrategy=null",
             "podLabels.team=null,agent.podAnnotations.owner=null,agent.updateStrategy.rollingUpdate.maxUnavailable=null",
+            "extraVolumes=null,extraVolumeMounts=null",
             "image.repository=,image.tag=,image.pullPolicy=",
         ] {
             let manifest = template(helm, &[AGENTS, "--set", values]).expect(0).out;
@@ -374,6 +439,7 @@ fn an_upgrade_with_reused_values_keeps_the_pods_and_their_image() {
             "{UPGRADE} --set agent.updateStrategy.type=OnDelete"
         ));
         assert!(notes.contains("only when you delete its Pod"), "{notes}");
+        assert!(notes.contains("--wait=legacy"), "{notes}");
         assert_eq!(succeed(TEMPLATES), before, "{helm}");
 
         let notes = succeed(&format!(

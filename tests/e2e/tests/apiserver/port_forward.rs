@@ -13,7 +13,8 @@ use holdfast_api::v1::{AgentId, HeartbeatRequest};
 use holdfast_api::{Access, Client};
 use holdfast_e2e::fake_kubelet::Kubelet;
 use holdfast_e2e::harness::{Fixture, Kind, PATIENCE, PAUSE, node};
-use holdfast_test_support::{LocalCluster, Ran, command, credentials, free_addresses, run};
+use holdfast_e2e::manual::Page;
+use holdfast_test_support::{LocalCluster, ROOT, Ran, command, credentials, free_addresses, run};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -55,7 +56,7 @@ impl Laptop {
             (0..3).map(|ordinal| format!("holdfast-{ordinal}.holdfast-peers.holdfast.svc,"));
         let certs = format!(
             "holdfast certs --secrets holdfast --replica replicas={}{host} --user admin=holdfast:admins \
-             --user operator=holdfast:operators",
+             --user operator=holdfast:operators --user viewer=holdfast:viewers",
             names.collect::<String>()
         );
         plane.shell(directory.path(), &certs).expect(0);
@@ -131,6 +132,13 @@ impl Laptop {
             assert!(Instant::now() < deadline, "{failed:#?}");
             tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    /// Undoes the test's changes to the objects of `deploy`, which later tests share.
+    pub fn reapply_base_at_end(&self) {
+        let base = format!("{ROOT}/deploy");
+        self.fixture
+            .at_end(&["apply", "--server-side", "--force-conflicts", "-k", &base]);
     }
 
     /// The kubeconfig of a new user, who may do nothing yet.
@@ -310,6 +318,45 @@ async fn whoever_has_a_role_in_the_cluster_asks_the_replicas_from_anywhere() {
         ran.out.contains("spread") && ran.out.contains("MEMBER"),
         "{ran:#?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_viewer_of_replicas_in_the_host_network_is_told_to_use_endpoints_and_can() {
+    let laptop = Laptop::start().await;
+    let shell = |script: &str| {
+        let control_plane = laptop.fixture.control_plane();
+        control_plane.shell(laptop.directory.path(), script)
+    };
+    laptop.reapply_base_at_end();
+    shell(&format!(
+        r#"kubectl kustomize {ROOT}/deploy/agent | awk -v RS='\n---\n' '/\n  name: holdfast-viewer\n/' |
+           kubectl apply --server-side -f -"#
+    ))
+    .expect(0);
+    let bob = laptop.user("bob").await;
+    laptop.bind("holdfast-viewer", "bob");
+    let as_bob = format!("export KUBECONFIG={}", bob.display());
+    shell(&format!(
+        "{as_bob}; timeout 60 bash -c 'until kubectl -n holdfast get secret holdfast-viewer; do sleep 0.2; done'"
+    ))
+    .expect(0);
+
+    let refused = holdfast(&bob, &["settings", "get", "--timeout=5s"]);
+    assert_ne!(refused.code, 0, "{refused:#?}");
+    for remedy in [
+        "--endpoints holdfast.holdfast.svc:7601",
+        "viewerPortForward=true",
+    ] {
+        assert!(refused.err.contains(remedy), "{refused:#?}");
+    }
+
+    let page = Page::read("docs/operations/security.md").section("Replicas in the host network");
+    let commands: Vec<&str> = page.steps.iter().map(|step| &*step.command).collect();
+    let script = commands.join("\n").replace(
+        "holdfast.holdfast.svc:7601",
+        &laptop.group.endpoints.join(","),
+    );
+    shell(&format!("{as_bob}; mkdir bob; cd bob\n{script}")).expect(0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
