@@ -188,7 +188,9 @@ impl<T: Message + Name> Responses<T> {
         self.answered
             .iter()
             .for_each(|(endpoint, answer)| table.push(line(endpoint, answer)));
-        output::print_lines(table.without_columns(self.wide_columns))?;
+        let mut shown = headers.to_vec();
+        shown.retain(|it| arguments.is_wide() || !self.wide_columns.contains(it));
+        output::print_lines(table.select_columns(&shown))?;
 
         for UnreachableEndpoint { endpoint, why } in &self.unreachable {
             output::eprint_line(format_args!("{endpoint} is unreachable: {why}"));
