@@ -20,8 +20,9 @@ fn show(dev: &Dev, line: &str) -> String {
     dev.holdfast(&words).expect(0).out
 }
 
+/// Like `show`, it returns only the standard output.
 fn show_in_terminal(dev: &Dev, line: &str) -> String {
-    let script = format!("stty cols {COLUMNS} rows 40 && \"$BINARY\" {line}");
+    let script = format!("stty cols {COLUMNS} rows 40 && \"$BINARY\" {line} 2>/dev/null");
     let ran = run(Command::new("script")
         .args(["--quiet", "--return", "--command", &script, "/dev/null"])
         .env("BINARY", binary())
@@ -121,5 +122,8 @@ fn a_terminal_gets_long_rows_folded_and_a_pipe_gets_them_whole() {
 
     let folded = show_in_terminal(&dev, &history);
     assert!(folded.lines().count() > piped.lines().count(), "{folded}");
-    assert!(folded.split_whitespace().eq(piped.split_whitespace()));
+    assert!(
+        folded.split_whitespace().eq(piped.split_whitespace()),
+        "{folded}\n{piped}"
+    );
 }

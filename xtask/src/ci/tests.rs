@@ -167,10 +167,10 @@ fn a_file_affects_the_tiers_that_use_it() {
         ("README.md", "apiserver addons kubelet"),
         ("CHANGELOG.md", ""),
         ("docs/operations/runbooks.md", ""),
-        ("docs/install.md", "kubelet"),
+        ("docs/install.md", "apiserver kubelet"),
         (
             "docs/reference/install.md",
-            &format!("kubelet {cnis} upgrade kernel registry"),
+            &format!("addons kubelet {cnis} upgrade kernel registry"),
         ),
         ("tests/cli/help.rs", ""),
         ("egress/src/routes/tests.rs", ""),

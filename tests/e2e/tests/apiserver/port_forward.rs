@@ -329,8 +329,8 @@ async fn a_viewer_of_replicas_in_the_host_network_is_told_to_use_endpoints_and_c
     };
     laptop.reapply_base_at_end();
     shell(&format!(
-        r#"kubectl kustomize {ROOT}/deploy/agent | awk -v RS='\n---\n' '/\n  name: holdfast-viewer\n/' |
-           kubectl apply --server-side -f -"#
+        r"kubectl kustomize {ROOT}/deploy/agent | awk -v RS='\n---\n' '/\n  name: holdfast-viewer\n/' |
+           kubectl apply --server-side -f -"
     ))
     .expect(0);
     let bob = laptop.user("bob").await;

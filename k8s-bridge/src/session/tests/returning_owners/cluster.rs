@@ -13,7 +13,7 @@ use holdfast_k8s_translate::annotations::POOLS;
 use holdfast_statemachine::attachment::{Attach, AttachClaim, AttachmentId, Detach, PutAgent};
 use holdfast_statemachine::row::PodRef;
 use holdfast_statemachine::set_aside::{AttachRetained, SetAsideReason};
-use holdfast_statemachine::{Action, Command, Family, Name, Source};
+use holdfast_statemachine::{Action, Adopt, Command, Family, Name, Source};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -321,6 +321,9 @@ impl Cluster {
         };
         if self.list("Node").is_empty() || !self.propose(Action::PutAgent(agent)).await {
             return;
+        }
+        if self.ledger.read(|it| it.awaits_agents_since().is_some()) {
+            self.propose(Action::Adopt(Adopt::AgentsReported)).await;
         }
 
         let has_network = !self.list("NetworkAttachmentDefinition").is_empty();
