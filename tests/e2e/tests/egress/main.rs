@@ -136,6 +136,7 @@ const FAILOVER: &[Case<Lab>] = &[
     case!(outages::with_full_disks_an_agent_restarts_and_keeps_its_addresses),
     case!(witnesses::silent_ones_are_reported_with_a_remedy_for_a_ready_node),
     case!(restore::an_old_backup_gives_no_pod_a_wrong_ip_and_costs_less_than_a_failover),
+    case!(restore::pools_wait_for_a_silent_agent),
     case!(transactions::a_long_foreign_one_loses_no_packet),
     case!(fencing::random_faults_never_give_an_address_two_nodes),
     // The replicas' watches back off after this, which would delay a later case.

@@ -4,12 +4,13 @@
 use std::fs;
 use std::time::Duration;
 
-use holdfast_e2e::harness::Kind;
+use holdfast_e2e::harness::{Kind, pool, range};
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::Host::{self, Pod};
 use holdfast_e2e::lab::host::{Dual, MAIN, MEMORY, NODES, SECOND, of_pools};
 use holdfast_e2e::lab::route::expect_sources;
 use holdfast_e2e::lab::verdict::verdict;
+use holdfast_e2e::lab::wait::until;
 use holdfast_e2e::lab::{LEASE, Lab};
 use serde_json::json;
 
@@ -77,6 +78,50 @@ pub fn an_old_backup_gives_no_pod_a_wrong_ip_and_costs_less_than_a_failover(lab:
     lab.free_controller_lease();
     lab.replicas.heal();
     expect_recovery(lab, &flows);
+    fs::remove_file(backup).expect("removes");
+}
+
+pub fn pools_wait_for_a_silent_agent(lab: &mut Lab) {
+    let backup = format!("{MEMORY}/backup");
+    let ranges = [range("10.77.0.10", "10.77.0.19")];
+    lab.objects
+        .create(Kind::IpPool, &pool("vms", &ranges, "10.77.0.1", 24));
+    let grant = |lab: &Lab, owner| {
+        lab.replicas
+            .group
+            .holdfast(&["grant", owner, "--pool", "vms"])
+    };
+    until(
+        "the pool allocates",
+        || grant(lab, "old"),
+        |it| it.code == 0,
+    );
+    lab.replicas.holdfast(&format!("snapshot save {backup}"));
+
+    lab.agent(2).kill();
+    lab.replicas.lose_data();
+    lab.replicas.restore(&backup);
+    lab.free_controller_lease();
+    until(
+        "the status names only the silent Node",
+        || lab.replicas.group.holdfast(&["status"]).out,
+        |it| it.contains("have reported: node2\n"),
+    );
+    assert!(grant(lab, "old").expect(0).out.contains("10.77.0."));
+    let refused = grant(lab, "new").expect(1);
+    assert!(refused.err.contains("allocates no free IP"), "{refused:#?}");
+
+    lab.agent(2).heal();
+    until(
+        "the pool allocates",
+        || grant(lab, "new"),
+        |it| it.code == 0,
+    );
+
+    for owner in ["old", "new"] {
+        lab.replicas.holdfast(&format!("release {owner}"));
+    }
+    lab.objects.delete(Kind::IpPool, "vms");
     fs::remove_file(backup).expect("removes");
 }
 

@@ -31,6 +31,7 @@ fn main() -> ExitCode {
         Suite::new("replacement", replacement::WITH_LOCAL_STORAGE),
         Suite::new("replacement_with_class", replacement::WITH_STORAGE_CLASS),
         Suite::new("kind", manual::kind::CASES),
+        Suite::new("services", manual::kind::SERVICE_CASES),
         Suite::new("power", manual::power::CASES),
         Suite::new("quick_start", manual::quick_start::CASES),
         Suite::new("leaving", leaving::CASES),

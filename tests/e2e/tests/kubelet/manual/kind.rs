@@ -13,6 +13,9 @@ pub const CASES: &[Case<KindReader>] = &[case!(
     the_first_example_reaches_a_pod_before_and_after_it_moves
 )];
 
+pub const SERVICE_CASES: &[Case<KindReader>] =
+    &[case!(recreated_services_are_named_and_the_remedy_works)];
+
 pub struct KindReader(pub(super) Reader);
 
 impl Fixture for KindReader {
@@ -105,4 +108,32 @@ fn check_gate_stops_drain(reader: &Reader) {
         kubectl rollout status statefulset/db --timeout=2m
         for pod in 0 1 2; do [ "$(curl -sS --max-time 5 172.18.200.1$pod)" = db-$pod ]; done"#
     ));
+}
+
+fn recreated_services_are_named_and_the_remedy_works(KindReader(reader): &mut KindReader) {
+    let mut setup = Page::read("README.md").section("Try it in kind");
+    setup
+        .steps
+        .retain(|step| step.shown.is_empty() && !step.command.contains("db-1"));
+    reader.follow(&setup);
+
+    reader.run_on_router(
+        "set -ex
+        kubectl -n holdfast delete service replica-0 replica-1 replica-2
+        helm upgrade holdfast deploy/chart -n holdfast --reuse-values --wait
+        holdfast status --kubernetes | grep replica-0 | grep 'delete pod holdfast-0 holdfast-1 holdfast-2'",
+    );
+
+    let page = Page::read("docs/troubleshooting.md");
+    reader.follow(&page.section("The Services replica-N were recreated"));
+    reader.run_on_router(
+        r#"set -ex
+        kubectl -n holdfast rollout status statefulset/holdfast --timeout=3m
+        kubectl -n holdfast rollout status daemonset/holdfast-agent --timeout=3m
+        kubectl delete pod db-1
+        kubectl rollout status statefulset/db --timeout=2m
+        for pod in 0 1 2; do [ "$(curl -sS --retry 5 --retry-all-errors --max-time 5 172.18.200.1$pod)" = db-$pod ]; done
+        status=$(holdfast status --kubernetes)
+        [[ $status == ok:* && $status != *replica-0* ]]"#,
+    );
 }
