@@ -744,6 +744,11 @@ impl Derive for AdoptionRow {
         new: Option<&AdoptionRow>,
     ) {
         if old.map(|row| row.mode) != new.map(|row| row.mode) {
+            for (pool, row) in tables.pools() {
+                derived
+                    .spaces
+                    .set_leaving(pool, &leaving_ranges(tables, row));
+            }
             derived.update_all_withheld(tables);
         }
         // No address is chosen while an adoption is in progress, so what waiters wait for may be

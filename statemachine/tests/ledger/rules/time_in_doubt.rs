@@ -117,7 +117,7 @@ proptest! {
         model.apply(&last);
 
         prop_assert_eq!(ledger.rows(), model.rows());
-        prop_assert!(ledger.check().is_empty());
+        prop_assert_eq!(ledger.check(), []);
         if let Some(next) = next {
             prop_assert_eq!(ledger.next_deadline(), Some(next.saturating_add(30 * DAY)));
         }
