@@ -424,7 +424,9 @@ impl Model {
             .get_mut(&(id.clone(), ordinal))
             .expect("a Pod is bound to it");
         let bound = row.pod.take().expect("a Pod is bound to it");
-        self.running.retain(|_, row| row.uid != bound.pod.uid);
+        let key = (id.clone(), ordinal);
+        self.running
+            .retain(|at, row| *at != key || row.uid != bound.pod.uid);
         self.end_floating(&bound.pod.uid);
         self.emit(Event::Unbound {
             id: id.clone(),
