@@ -68,9 +68,7 @@ impl Ledger {
             return Some(Waiting::UnknownPool { pools: unknown });
         }
 
-        let closed = self.find_closed_pool(&named);
-        let closed = closed.or_else(|| self.find_awaiting_pool(&named));
-        let closed = closed.map(Waiting::Barred);
+        let closed = self.find_closed_pool(&named).map(Waiting::Barred);
         closed.or_else(|| named.iter().find_map(|pool| self.find_pending_rename(pool)))
     }
 

@@ -98,11 +98,11 @@ impl Ledger {
         }
 
         let (served, missing) = Self::allocatable_ordinals(spec, &families);
-        if self.is_adopting() {
+        if let Some(pause) = self.find_pause(id, spec) {
             let needs = families
                 .iter()
                 .any(|family| !self.ordinals_needing_address(family, &served).is_empty());
-            plan.waiting.extend(needs.then_some(Waiting::NotAdopted));
+            plan.waiting.extend(needs.then_some(pause));
             plan.waiting
                 .extend(Self::find_fixed_address_without_pool(spec, &families));
             plan.waiting.extend(missing);
@@ -136,6 +136,16 @@ impl Ledger {
         }
         plan.waiting.extend(missing);
         plan
+    }
+
+    /// Why the reservation gets no free address for now.
+    fn find_pause(&self, id: &StatefulSetId, spec: &ReserveSpec) -> Option<Waiting> {
+        if self.is_adopting() {
+            return Some(Waiting::NotAdopted);
+        }
+        self.awaits_agents_since()?;
+        self.find_awaiting_pool(&spec.pools_for(id))
+            .map(Waiting::Barred)
     }
 
     /// The addresses that the reservation lacks, available or not.
@@ -588,7 +598,11 @@ impl Ledger {
             &mut restored,
         );
         let unknown = spec.pools.is_empty() || self.find_unusable_pools(id, spec).is_some();
-        if unknown || Self::find_fixed_address_without_pool(spec, &families).is_some() {
+        let awaits_agents = matches!(self.find_pause(id, spec), Some(Waiting::Barred(_)));
+        if unknown
+            || awaits_agents
+            || Self::find_fixed_address_without_pool(spec, &families).is_some()
+        {
             return vec![Condition::Never];
         }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_raft::Node;
 use holdfast_statemachine::command::Kubelet;
-use holdfast_statemachine::{Action, Adopt, Command, Ledger, Name, Revision, Source};
+use holdfast_statemachine::{Action, Adopt, Command, Ledger, Millis, Name, Revision, Source};
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
@@ -77,17 +77,26 @@ impl Reports {
     }
 }
 
-/// Runs until it is dropped, and does nothing on a follower.
+/// Runs until it is dropped.
 pub async fn end_wait_when_due(node: Node, reports: Arc<Reports>) {
+    // Followers count too, so that a change of leader does not prolong the wait. The ledger's time
+    // would not do, because it may be far from this replica's clock after a restore.
+    let mut first_seen: Option<(Millis, Instant)> = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let wait = node.read(|it| it.awaits_agents_since().zip(reports.list_silent_nodes(it)));
-        let Some((term, (since, silent))) = node.leads_now().zip(wait) else {
+        let Some(since) = node.read(Ledger::awaits_agents_since) else {
             continue;
         };
+        first_seen.take_if(|(wait, _)| *wait != since);
+        let (_, seen_at) = *first_seen.get_or_insert((since, Instant::now()));
 
-        let waited = (std::time::UNIX_EPOCH + Duration::from_millis(since)).elapsed();
-        if !silent.is_empty() && waited.unwrap_or_else(|ahead| ahead.duration()) < WAIT_MAX {
+        let Some(term) = node.leads_now() else {
+            continue;
+        };
+        let Some(silent) = node.read(|ledger| reports.list_silent_nodes(ledger)) else {
+            continue;
+        };
+        if !silent.is_empty() && seen_at.elapsed() < WAIT_MAX {
             continue;
         }
 

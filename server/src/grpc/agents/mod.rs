@@ -160,22 +160,24 @@ fn rejection_status(rejection: &Rejection) -> Status {
     }
 }
 
+fn awaits_agents(rejection: &Rejection) -> bool {
+    match rejection {
+        Rejection::Unreserved { waiting, .. } => waiting
+            .iter()
+            .any(|it| matches!(it, Waiting::Barred(Barred::AwaitingAgents { .. }))),
+        _ => matches!(rejection, Rejection::Barred(Barred::AwaitingAgents { .. })),
+    }
+}
+
 fn is_transient(rejection: &Rejection) -> bool {
     match rejection {
-        Rejection::Unreserved { waiting, .. } => waiting.iter().all(|waiting| {
-            matches!(
-                waiting,
-                Waiting::Queued
-                    | Waiting::NotAdopted
-                    | Waiting::Barred(Barred::AwaitingAgents { .. })
-            )
-        }),
+        _ if awaits_agents(rejection) => true,
+        Rejection::Unreserved { waiting, .. } => waiting
+            .iter()
+            .all(|waiting| matches!(waiting, Waiting::Queued | Waiting::NotAdopted)),
         _ => matches!(
             rejection,
-            Rejection::OtherPod { .. }
-                | Rejection::NotAdopted
-                | Rejection::NoAgent { .. }
-                | Rejection::Barred(Barred::AwaitingAgents { .. })
+            Rejection::OtherPod { .. } | Rejection::NotAdopted | Rejection::NoAgent { .. }
         ),
     }
 }
@@ -628,6 +630,10 @@ impl AgentService {
                     "Pod {} has the same identity and still holds its IPs",
                     other.name
                 ))
+            }
+            // The ledger waits for this very report, which withholds the sandbox's IPs.
+            awaited if in_use && awaits_agents(&awaited) => {
+                return ControlFlow::Break(AttachError::NotYet(awaited.to_string()));
             }
             passing if is_transient(&passing) => AttachError::NotYet(passing.to_string()),
             // A restored ledger has sandboxes that ended long ago. An agent reports their ends once

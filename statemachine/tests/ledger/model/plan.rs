@@ -155,7 +155,7 @@ impl Model {
                 stopped: false,
             };
         }
-        if let Some(barred) = self.not_floating(&named).or(self.awaiting_pool(&named)) {
+        if let Some(barred) = self.not_floating(&named) {
             return Served {
                 waiting: vec![Waiting::Barred(barred)],
                 ..nothing
@@ -193,10 +193,12 @@ impl Model {
                 .iter()
                 .any(|ordinal| self.needs(id, &spec, *ordinal, *family))
         };
-        if self.adopting() && families.iter().any(needed) {
-            waiting.push(Waiting::NotAdopted);
+        let pause = self.adopting().then_some(Waiting::NotAdopted);
+        let pause = pause.or(self.awaiting_pool(&named).map(Waiting::Barred));
+        if families.iter().any(needed) {
+            waiting.extend(pause.clone());
         }
-        for family in families.iter().copied().filter(|_| !self.adopting()) {
+        for family in families.iter().copied().filter(|_| pause.is_none()) {
             let mut needs: Vec<u32> = wanted[..served]
                 .iter()
                 .copied()

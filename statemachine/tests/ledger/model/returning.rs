@@ -138,7 +138,6 @@ impl Model {
     pub(super) fn return_to_ordinals(&mut self, id: &StatefulSetId, spec: &ReserveSpec) -> bool {
         let named: Vec<PoolId> = spec.pools_for(id);
         if named.is_empty()
-            || self.awaiting_pool(&named).is_some()
             || self.not_floating(&named).is_some()
             || self.overlap_of_heir(&named).is_some()
             || self.adopting()

@@ -365,6 +365,9 @@ fn a_restored_ledger_allocates_nothing_until_its_agents_have_reported<M: Machine
     fixture.act(Action::Adopt(Adopt::End));
     fixture = fixture.rebuilt();
     assert_eq!(reserve(&mut fixture, "s", replicas(2)), [10]);
+    let record = vec![for_ordinal("10.0.0.20", "t", 0)];
+    fixture.act(Action::SetAsideFor(SetAsideReason::Record, record));
+    assert_eq!(reserve(&mut fixture, "t", replicas(1)), [20]);
     fixture.act(Action::Attach(attach("a", "c2", "web", "u1")));
     let new = Action::Attach(attach("a", "c3", "new", "u2"));
     assert_eq!(fixture.refusal(new.clone()), "AwaitingAgents");
