@@ -110,8 +110,8 @@ fn without_a_quorum_each_command_says_so_and_only_stale_reads_succeed() {
         assert!(stale.err.contains(ONE_LEFT), "{stale:#?}");
     }
 
-    for (line, code) in [("leader show", 3), ("drain n1", 3), ("check", 1)] {
-        let failed = run(&format!("{line} --timeout=1s")).expect(code);
+    for line in ["leader show", "drain n1", "check"] {
+        let failed = run(&format!("{line} --timeout=1s")).expect(3);
         let error = failed.err.lines().last().expect("an error");
         assert!(error.contains(ONE_LEFT), "{failed:#?}");
     }

@@ -302,6 +302,7 @@ pub async fn run_check(arguments: &ClientArguments) -> Result<(), Failure> {
                 "each endpoint checked itself, but the rows were not compared: {error}"
             ));
         }
+        Err(error @ ClientError::NoQuorum { .. }) if wrong.is_empty() => return Err(error.into()),
         Err(error) => wrong.push(format!("the members were not compared: {error}")),
     }
 
