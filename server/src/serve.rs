@@ -97,6 +97,10 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
     let _watchdog = Watchdog::start(node.clone())?;
     logging::time_writes(node.store().operations());
     info!(replica = %name, listen = %config.listen, version = env!("CARGO_PKG_VERSION"), commit = read_commit(), "started");
+
+    let archive = config
+        .archive
+        .map(|options| Archiver::spawn(node.clone(), options));
     let (stop, mut stopping) = watch::channel(false);
     // An error means that the sender is gone, which also stops the server.
     let stopped = Box::pin(async move { drop(stopping.wait_for(|stop| *stop).await) });
@@ -104,6 +108,7 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
         node.clone(),
         kubernetes.clone(),
         security.clone(),
+        archive.clone(),
         listener,
         stopped,
     ));
@@ -115,9 +120,6 @@ async fn run_replica(flags: Flags) -> Result<(), Error> {
         .security
         .zip(security)
         .map(|(files, security)| tokio::spawn(files.refresh(security).boxed()));
-    let archive = config
-        .archive
-        .map(|options| Archiver::spawn(node.clone(), options));
     let observed = MetricsServer {
         node: node.clone(),
         kubernetes,

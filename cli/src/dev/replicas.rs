@@ -112,6 +112,7 @@ impl Replicas {
             node.clone(),
             status,
             None,
+            None,
             listener,
             stopped,
         )));

@@ -1,4 +1,7 @@
 //! Keeps the archive up to date while this replica is the leader. Writes never wait for it.
+//!
+//! A leader trusts only the objects that it uploaded itself, while they are unchanged. If a restore
+//! would read any other, it archives a new snapshot.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -88,8 +91,12 @@ impl Archiver {
         let listed_at = Instant::now();
 
         if let Some(object) = folder.find_changed_object(&self.versions) {
-            warn!(%object, "an archived object has changed; archiving a new snapshot");
-            self.progress.record_failure();
+            if self.versions.contains_key(&object) {
+                warn!(%object, "an archived object has changed; archiving a new snapshot");
+                self.progress.record_failure();
+            } else {
+                info!(%object, "an earlier leader wrote the archive; archiving a new snapshot");
+            }
             self.repair_index = self.node.status().await.applied;
         }
 
@@ -117,11 +124,12 @@ impl Archiver {
             .snapshots
             .last_key_value()
             .map(|(index, at)| (*index, *at));
-        let is_up_to_date = match newest.filter(|_| self.repair_index.is_none()) {
+        let is_up_to_date = match newest {
             Some((index, at)) => {
                 let is_fresh =
                     index >= applied || at.elapsed().unwrap_or_default() < self.options.period;
-                (!self.options.log || self.archive_log(folder, index, applied).await?) && is_fresh
+                let has_log = !self.options.log || self.archive_log(folder, index, applied).await?;
+                has_log && is_fresh && self.repair_index.is_none()
             }
             None => false,
         };

@@ -24,7 +24,7 @@ use super::location::Location;
 /// The number of snapshot parts that are uploaded concurrently. Each takes 10 MiB of memory.
 const UPLOAD_CONCURRENCY: usize = 2;
 
-/// The size of each object, and its entity tag once it was listed.
+/// The size of each object, and its entity tag if that is known.
 pub(super) type Versions = BTreeMap<ObjectPath, (u64, Option<String>)>;
 
 /// The archived objects of one Raft cluster: those that were listed, and those written since.
@@ -79,7 +79,7 @@ impl Folder {
         })
     }
 
-    /// An object that a restore would read, and that is no longer as it was.
+    /// An object that a restore would read, and that `before` lacks or has in another version.
     pub(super) fn find_changed_object(&self, before: &Versions) -> Option<ObjectPath> {
         let (newest, _) = self.snapshots.last_key_value()?;
         let segments = self.segments.iter().filter(|(_, last)| last > newest);
@@ -89,7 +89,7 @@ impl Folder {
 
         needed.find(|path| {
             let both = before.get(path).zip(self.versions.get(path));
-            both.is_some_and(|(then, now)| then.0 != now.0 || (then.1.is_some() && then.1 != now.1))
+            both.is_none_or(|(then, now)| then.0 != now.0 || (then.1.is_some() && then.1 != now.1))
         })
     }
 
@@ -109,11 +109,16 @@ impl Folder {
         Ok(())
     }
 
-    async fn record_upload(&mut self, path: ObjectPath, size: u64) {
+    async fn record_upload(&mut self, path: ObjectPath, size: u64) -> Result<(), ArchiveError> {
+        // A file can be edited in place, which a bucket's object cannot.
+        let mut tag = None;
         if let Some((directory, name)) = self.directory.as_ref().zip(path.filename()) {
             restrict_access(&directory.join(name), 0o600).await;
+            tag = self.store.head(&path).await?.e_tag;
         }
-        self.versions.insert(path, (size, None));
+
+        self.versions.insert(path, (size, tag));
+        Ok(())
     }
 
     /// The last index of the archived log that follows `from` without a gap.
@@ -168,7 +173,7 @@ impl Folder {
         let size = tokio::io::copy(&mut file, &mut object).await?;
         object.shutdown().await?;
 
-        self.record_upload(self.snapshot_path(index), size).await;
+        self.record_upload(self.snapshot_path(index), size).await?;
         self.snapshots.insert(index, SystemTime::now());
         Ok(())
     }
@@ -181,7 +186,7 @@ impl Folder {
             .put(&self.segment_path(range), PutPayload::from(segment.bytes))
             .await?;
 
-        self.record_upload(self.segment_path(range), size).await;
+        self.record_upload(self.segment_path(range), size).await?;
         self.segments.insert(range);
         Ok(())
     }

@@ -1,6 +1,6 @@
-//! The archive's progress, for metrics.
+//! The archive's progress, for metrics and the status.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 pub struct Progress {
     last_success: Mutex<Option<SystemTime>>,
     failures: AtomicU64,
+    is_failing: AtomicBool,
 }
 
 impl Progress {
@@ -24,11 +25,18 @@ impl Progress {
         self.failures.load(Ordering::Relaxed)
     }
 
+    /// Whether the archive has not been up to date since the last failure.
+    pub fn is_failing(&self) -> bool {
+        self.is_failing.load(Ordering::Relaxed)
+    }
+
     pub(super) fn record_success(&self) {
+        self.is_failing.store(false, Ordering::Relaxed);
         *self.last_success.lock() = Some(SystemTime::now());
     }
 
     pub(super) fn record_failure(&self) {
+        self.is_failing.store(true, Ordering::Relaxed);
         self.failures.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -12,7 +12,7 @@ use holdfast_raft::{
     HeldBack, MemberChange, MemberError, MemberStatus, Phase, Role, Status as ReplicaStatus,
     applied_index,
 };
-use holdfast_statemachine::Store;
+use holdfast_statemachine::{Ledger, Store};
 use tokio::sync::Semaphore;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status};
@@ -26,6 +26,7 @@ use super::replica::Replica;
 use super::set_aside::count_set_aside_addresses;
 use super::usage::LedgerStats;
 use super::{disk_reads, status};
+use crate::archive::Progress;
 use crate::auth::{Audit, Caller};
 use crate::wire::words::time;
 use crate::wire::{self, Within};
@@ -41,12 +42,29 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A larger skew between this replica's clock and the ledger's causes a warning.
 const SKEW_MAX_MS: u64 = 60_000;
 
+/// The work of a leader that its status warns of.
+#[derive(Default)]
+pub struct LeaderTasks {
+    pub reports: Arc<Reports>,
+    pub archive: Option<Arc<Progress>>,
+}
+
+impl LeaderTasks {
+    fn list_warnings(&self, ledger: &Ledger) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.reports.describe_wait(ledger));
+        if self.archive.as_ref().is_some_and(|it| it.is_failing()) {
+            warnings.push("the archive is behind: this replica's log says why".to_owned());
+        }
+        warnings
+    }
+}
+
 /// `holdfast.v1.Cluster`.
 pub struct ClusterService<R> {
     replica: R,
     kubernetes: Option<Kubernetes>,
     credentials: Option<Arc<Credentials>>,
-    reports: Arc<Reports>,
+    tasks: LeaderTasks,
     checks: Arc<Semaphore>,
 }
 
@@ -55,13 +73,13 @@ impl<R: Replica> ClusterService<R> {
         replica: R,
         kubernetes: Option<Kubernetes>,
         credentials: Option<Arc<Credentials>>,
-        reports: Arc<Reports>,
+        tasks: LeaderTasks,
     ) -> ClusterService<R> {
         ClusterService {
             replica,
             kubernetes,
             credentials,
-            reports,
+            tasks,
             checks: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)),
         }
     }
@@ -400,7 +418,7 @@ impl<R: Replica> Service for ClusterService<R> {
 
         let (ledger_time, kubernetes) = store.read(|ledger| {
             if status.role == Role::Leader {
-                warnings.extend(self.reports.describe_wait(ledger));
+                warnings.extend(self.tasks.list_warnings(ledger));
             }
             let kubernetes = self
                 .kubernetes

@@ -60,10 +60,11 @@ use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic_health::server::HealthReporter;
 
+use crate::archive::Progress;
 use crate::threads::Threads;
 use agents::{AgentService, LastSeen, Reports};
 use calling_agents::CallingAgents;
-use cluster::ClusterService;
+use cluster::{ClusterService, LeaderTasks};
 use cluster_extension::ClusterExtensionService;
 pub(crate) use disk_reads::unless_disk_stalls;
 pub(crate) use floating_ips::count_platform_faults;
@@ -97,16 +98,20 @@ pub fn serve(
     node: Node,
     kubernetes: Option<Kubernetes>,
     security: Option<Security>,
+    archive: Option<Arc<Progress>>,
     listener: TcpListener,
     shutdown: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, Result<(), ServeError>> {
-    Box::pin(serve_node(node, kubernetes, security, listener, shutdown))
+    Box::pin(serve_node(
+        node, kubernetes, security, archive, listener, shutdown,
+    ))
 }
 
 async fn serve_node(
     node: Node,
     kubernetes: Option<Kubernetes>,
     security: Option<Security>,
+    archive: Option<Arc<Progress>>,
     listener: TcpListener,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
@@ -155,10 +160,8 @@ async fn serve_node(
             () = counting => {}
         }
     };
-    serve_replica(
-        node, kubernetes, security, reports, more, listener, shutdown,
-    )
-    .await
+    let tasks = LeaderTasks { reports, archive };
+    serve_replica(node, kubernetes, security, tasks, more, listener, shutdown).await
 }
 
 /// Serves the `Ledger`, `Cluster`, health and reflection services, and those that `more` adds.
@@ -166,7 +169,7 @@ async fn serve_replica<R: Replica>(
     replica: R,
     kubernetes: Option<Kubernetes>,
     security: Option<Security>,
-    reports: Arc<Reports>,
+    tasks: LeaderTasks,
     more: impl FnOnce(Routes) -> Routes,
     listener: TcpListener,
     shutdown: impl Future<Output = ()> + Send,
@@ -194,7 +197,7 @@ async fn serve_replica<R: Replica>(
         ledger: ledger.clone(),
         pods: kubernetes.as_ref().map(|bridge| bridge.pods.clone()),
     };
-    let cluster = ClusterService::new(replica.clone(), kubernetes, credentials, reports);
+    let cluster = ClusterService::new(replica.clone(), kubernetes, credentials, tasks);
 
     let routes = Routes::new(InterceptedService::new(
         LedgerServer::from_arc(ledger),

@@ -55,6 +55,7 @@ async fn group() -> Vec<Member> {
                 served,
                 None,
                 None,
+                None,
                 listener,
                 Box::pin(async { drop(stopped.await) }),
             )

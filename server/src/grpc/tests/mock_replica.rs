@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 
 use crate::grpc::proposal::COMMANDS_MAX;
-use crate::grpc::{Replica, ServeError, serve_replica};
+use crate::grpc::{LeaderTasks, Replica, ServeError, serve_replica};
 use crate::wire::Wire;
 
 /// The injected failure of a proposal.
@@ -244,7 +244,7 @@ impl TestServer {
                 served,
                 None,
                 None,
-                Arc::default(),
+                LeaderTasks::default(),
                 |routes| routes,
                 listener,
                 async {

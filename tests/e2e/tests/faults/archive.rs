@@ -286,4 +286,29 @@ async fn the_archive_of_a_quiet_cluster_is_private_and_repairs_itself() {
         })
         .await;
     }
+
+    // The next process knows nothing of the objects' earlier sizes.
+    group.kill(0);
+    let (_, snapshot) = archived(root.path(), ".snapshot").pop().expect("one");
+    fs::write(snapshot, "").expect("it is emptied");
+    group.start(0);
+    eventually("a whole snapshot is back", async || {
+        let (_, newest) = archived(root.path(), ".snapshot").pop()?;
+        (newest.metadata().ok()?.len() > 0).then_some(())
+    })
+    .await;
+
+    let away = root.path().with_extension("away");
+    fs::rename(root.path(), &away).expect("the archive vanishes");
+    let warns = async || {
+        group
+            .holdfast(&["status"])
+            .await
+            .expect(0)
+            .out
+            .contains("the archive is behind")
+    };
+    eventually("the status warns", async || warns().await.then_some(())).await;
+    fs::rename(away, root.path()).expect("the archive returns");
+    eventually("the warning ends", async || (!warns().await).then_some(())).await;
 }
