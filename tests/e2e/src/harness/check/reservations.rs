@@ -110,7 +110,9 @@ fn whole_or_waiting(world: &World, set: &Value, findings: &mut Findings) {
 
 /// Whether there is a reason for an ordinal to hold something.
 fn justified(world: &World, (namespace, name): (&str, &str), ordinal: u32) -> bool {
-    if world.lives(namespace, &format!("{name}-{ordinal}")) {
+    // The reservation `NAME@NETWORK` serves the Pods of the StatefulSet `NAME`.
+    let set_name = name.split_once('@').map_or(name, |(set, _)| set);
+    if world.lives(namespace, &format!("{set_name}-{ordinal}")) {
         return true;
     }
     let row = world
