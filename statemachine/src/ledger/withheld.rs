@@ -160,7 +160,7 @@ impl Ledger {
             && space.is_some_and(|space| !space.is_held(address))
             && self.find_withheld_from(address, owner).is_none();
 
-        let is_in_own_quarantine = space.is_some()
+        let is_in_own_quarantine = space.is_some_and(|space| space.is_closed(address))
             && matches!(owner, OwnerKey::Reservation(id) if self.is_quarantined_for(address, &id.namespace));
 
         (!is_admitted && !is_in_own_quarantine).then(|| Condition::Address {
