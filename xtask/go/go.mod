@@ -1,6 +1,6 @@
 module holdfast.dev/tools
 
-go 1.26.8
+go 1.27
 
 require (
 	cyphar.com/go-pathrs v0.2.1 // indirect

@@ -10,7 +10,7 @@ use crate::prerequisites::which;
 fn require_go() -> Result<()> {
     ensure!(
         which("go").is_some(),
-        "go is missing: install Go 1.26 (https://go.dev/dl)"
+        "go is missing: install Go 1.27 (https://go.dev/dl)"
     );
     Ok(())
 }
