@@ -157,7 +157,7 @@ impl Connect {
         let connect = self.clone();
         endpoint.connect_with_connector_lazy(service_fn(move |uri: Uri| {
             let connect = connect.clone();
-            let address = uri.authority().map(ToString::to_string).unwrap_or_default();
+            let address = uri.authority().map_or_default(ToString::to_string);
             async move { connect.open(address).await.map(TokioIo::new) }
         }))
     }

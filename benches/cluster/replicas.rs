@@ -70,10 +70,7 @@ impl Replicas {
                     .flat_map(|certificates| certificates.options("")),
             );
         }
-        group.access = certificates
-            .as_ref()
-            .map(Certificates::access)
-            .unwrap_or_default();
+        group.access = certificates.as_ref().map_or_default(Certificates::access);
         group.form().await;
         let made = group
             .client()

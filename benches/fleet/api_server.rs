@@ -73,7 +73,7 @@ async fn report_nodes(store: Arc<Store>, shape: Shape) {
 
 async fn replace_pods(store: Arc<Store>, shape: Shape, replacements: Replacements) {
     let mut ticks = tokio::time::interval(POD_LIFETIME / shape.nodes);
-    for replaced in 0.. {
+    for replaced in 0..u32::MAX {
         ticks.tick().await;
         let number = first_replaced_pod(shape) + replaced % shape.nodes;
         let generation = replaced / shape.nodes;

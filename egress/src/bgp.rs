@@ -223,8 +223,7 @@ fn to_bgp_config(config: SpeakerConfig) -> v1::BgpConfig {
         asn: it.asn,
         password: it
             .password
-            .map(|password| password.expose().to_vec())
-            .unwrap_or_default(),
+            .map_or_default(|password| password.expose().to_vec()),
         ttl: it.ttl,
         hold_seconds: it.hold_seconds,
     };

@@ -267,9 +267,7 @@ impl Explainer<'_> {
                         let ports = SourcePorts::of(block)
                             .filter(|_| rule == RuleState::Confirmed)
                             .map(|ports| ports.unprivileged);
-                        ports
-                            .map(|range| format!("{}-{}", range.start(), range.end()))
-                            .unwrap_or_default()
+                        ports.map_or_default(|range| format!("{}-{}", range.start(), range.end()))
                     });
                 path.source = route.source;
                 path.egress_node = route.egress_node;
@@ -366,8 +364,7 @@ impl Explainer<'_> {
         let cause = self
             .traffic
             .rule_error(node)
-            .map(|error| format!(": {error}"))
-            .unwrap_or_default();
+            .map_or_default(|error| format!(": {error}"));
         format!(
             "Node {node} has not confirmed its rule for this Pod, which may leave with the Node's IP{cause}."
         )
@@ -401,8 +398,7 @@ impl Explainer<'_> {
             self.placements
                 .steering
                 .get(egress)
-                .map(|steering| steering.balance)
-                .unwrap_or_default(),
+                .map_or_default(|steering| steering.balance),
             zone(node),
         ) {
             (Balance::First, _) => String::new(),

@@ -62,8 +62,8 @@ pub fn describe_floating_ip(item: &Item, target: Option<&Target>) -> ExplainPort
     let name = format!("{namespace}/{pod}");
     let owner = Pod {
         name: name.clone(),
-        uid: target.map(|it| it.uid.to_string()).unwrap_or_default(),
-        node: target.map(|it| it.node.to_string()).unwrap_or_default(),
+        uid: target.map_or_default(|it| it.uid.to_string()),
+        node: target.map_or_default(|it| it.node.to_string()),
         role: Role::Owner.name(),
     };
 

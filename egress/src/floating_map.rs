@@ -155,7 +155,7 @@ impl FloatingMap {
         let target = self.get(address).filter(|target| target.node == *node)?;
         Some(v1::FloatingIp {
             address: address.to_string(),
-            pod_ip: target.pod_ip.map(|ip| ip.to_string()).unwrap_or_default(),
+            pod_ip: target.pod_ip.map_or_default(|ip| ip.to_string()),
             pod_uid: target.uid.to_string(),
             revision: target.revision,
         })

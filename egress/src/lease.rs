@@ -177,9 +177,7 @@ impl Agent {
             proposed: recorded.clone(),
             recorded,
             lost_at: renewed
-                + lease
-                    .map(|lease| with_margin(Duration::from_millis(lease)))
-                    .unwrap_or_default(),
+                + lease.map_or_default(|lease| with_margin(Duration::from_millis(lease))),
             last_heartbeat: None,
             // The static addresses of a restarting Node are among those that it holds.
             own_addresses: may_hold.clone().unwrap_or_default(),

@@ -246,7 +246,7 @@ impl Placements {
         let nodes = cluster.nodes.iter().map(|(name, node)| v1::topology::Node {
             name: name.to_string(),
             addresses: node.addresses.iter().map(ToString::to_string).collect(),
-            vlans: self.nodes.get(name).map(vlans).unwrap_or_default(),
+            vlans: self.nodes.get(name).map_or_default(vlans),
         });
         let ranges = |kind| {
             self.ranges
@@ -478,9 +478,7 @@ fn read_floating_ip(ledger: &Ledger, ip: &FloatingIp) -> Item {
 }
 
 fn format_gateway(subnet: Option<&Subnet>) -> String {
-    subnet
-        .map(|subnet| format!("{}/{}", subnet.gateway, subnet.prefix_length))
-        .unwrap_or_default()
+    subnet.map_or_default(|subnet| format!("{}/{}", subnet.gateway, subnet.prefix_length))
 }
 
 fn range_to_cidrs(range: Range) -> Vec<IpNet> {

@@ -56,9 +56,7 @@ impl RoutedPod {
 
         let unchanged =
             previous.filter(|it| it.selection.node == selection.node && it.paths == paths);
-        let programmed = unchanged
-            .map(|it| it.programmed.clone())
-            .unwrap_or_default();
+        let programmed = unchanged.map_or_default(|it| it.programmed.clone());
         RoutedPod {
             selection,
             paths,

@@ -108,7 +108,7 @@ impl Routes {
 
         let now = pod.map(|pod| RoutedPod::new(pod, before.as_ref()));
         let [had, has] =
-            [&before, &now].map(|pod| pod.as_ref().map(RoutedPod::source_ips).unwrap_or_default());
+            [&before, &now].map(|pod| pod.as_ref().map_or_default(RoutedPod::source_ips));
         for source in had.difference(&has) {
             self.balancer.remove_pod(*source, address);
         }

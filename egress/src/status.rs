@@ -226,9 +226,7 @@ impl AddressStates {
                     .unwrap_or(turn.now)
             }),
             last_host: host.or_else(|| before?.last_host.clone()),
-            faults: before
-                .map(|status| status.faults.clone())
-                .unwrap_or_default(),
+            faults: before.map_or_default(|status| status.faults.clone()),
             withdrawals: Vec::new(),
             state,
         }
@@ -307,9 +305,7 @@ impl AddressStates {
                 .agents
                 .get(&*node)
                 .and_then(|agent| agent.carried.get(address));
-            let (packets, bytes) = carried
-                .map(|hosted| (hosted.packets, hosted.bytes))
-                .unwrap_or_default();
+            let (packets, bytes) = carried.map_or_default(|hosted| (hosted.packets, hosted.bytes));
 
             let is_tied_to_node = tied.contains(&(egress, *address));
             let egress = egress.to_string();

@@ -89,7 +89,7 @@ impl WitnessSets {
         let are_own = recorded.is_some_and(|it| it.cluster == cluster);
         WitnessSets {
             cluster,
-            sets: recorded.map(|it| it.sets.clone()).unwrap_or_default(),
+            sets: recorded.map_or_default(|it| it.sets.clone()),
             proposed: None,
             changed_at: now,
             retired_leases_end: now,
@@ -525,7 +525,7 @@ impl WitnessSets {
                     .iter()
                     .map(|it| (it.node.to_string(), derive_key(&key_of(it), node)))
                     .collect(),
-                own_key: own.map(key_of).unwrap_or_default(),
+                own_key: own.map_or_default(key_of),
             });
         }
     }

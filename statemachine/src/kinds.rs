@@ -350,8 +350,7 @@ impl Tables {
     pub fn egress_rest(&self, name: &Name) -> Name {
         self.egress_rests
             .get(name)
-            .map(|rest| rest.text.clone())
-            .unwrap_or_default()
+            .map_or_default(|rest| rest.text.clone())
     }
 
     /// The attachments of a Node, in the order of their names.

@@ -250,9 +250,7 @@ fn parse_cidr(text: &str) -> Result<Cidr, BadCidr> {
 fn mapped_network_hint(v4: Ipv4Addr, length: u32) -> String {
     // The first 96 bits say that it is an IPv4 address. A shorter prefix is no IPv4 network.
     let plain = length.checked_sub(96).filter(|length| *length <= 32);
-    let plain = plain
-        .map(|length| format!(": write {v4}/{length}"))
-        .unwrap_or_default();
+    let plain = plain.map_or_default(|length| format!(": write {v4}/{length}"));
     format!("an IPv4 network that is not in IPv6 form{plain}")
 }
 

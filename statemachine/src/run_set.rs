@@ -192,7 +192,7 @@ impl RunSet {
         while let Node::Inner(children) = &mut self.root
             && children.len() < 2
         {
-            self.root = children.pop().map(|child| child.node).unwrap_or_default();
+            self.root = children.pop().map_or_default(|child| child.node);
         }
     }
 }

@@ -114,7 +114,7 @@ fn it_is_migrated_with_its_rows_and_its_history() {
     let kept = paths
         .find(|path| path.to_string_lossy().contains("/replaced-"))
         .expect("the original is kept");
-    assert!(files(&kept) == original);
+    assert_eq!(files(&kept), original);
     assert!(migrate(&data).expect(2).err.contains("nothing to migrate"));
     check_migrated_data(&data);
 }
@@ -189,5 +189,5 @@ fn a_store_that_is_behind_its_log_is_not_migrated() {
     assert!(said.contains("not stopped cleanly"), "{said}");
     let mut after = files(&data);
     after.remove(Path::new("lock"));
-    assert!(after == before);
+    assert_eq!(after, before);
 }

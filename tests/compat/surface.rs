@@ -47,10 +47,7 @@ fn command_line(command: &clap::Command, path: &str, lines: &mut Lines) {
         );
         // Clap does not know the variables that a subcommand reads by itself, but the help names
         // them.
-        let help = argument
-            .get_help()
-            .map(ToString::to_string)
-            .unwrap_or_default();
+        let help = argument.get_help().map_or_default(ToString::to_string);
         let words = help.split(|c: char| !c.is_ascii_uppercase() && c != '_');
         lines.extend(
             words

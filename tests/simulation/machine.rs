@@ -310,8 +310,11 @@ pub extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uint) 
 }
 
 /// Replaces libc's function.
+///
+/// # Safety
+/// As for that function.
 #[unsafe(no_mangle)]
-pub extern "C" fn write(fd: c_int, buffer: *const c_void, length: size_t) -> ssize_t {
+pub unsafe extern "C" fn write(fd: c_int, buffer: *const c_void, length: size_t) -> ssize_t {
     match write_at(fd, None, length) {
         // SAFETY: this is the system call that libc's function makes, with the caller's arguments.
         Ok(()) => unsafe { libc::syscall(libc::SYS_write, fd, buffer, length) as ssize_t },

@@ -130,7 +130,7 @@ impl Client {
     /// waits for nothing.
     pub(super) async fn report_wait(&self) -> Infallible {
         let Some(report) = self.report_outage else {
-            return pending().await;
+            match pending::<Infallible>().await {}
         };
 
         let timeout = self.timeout;

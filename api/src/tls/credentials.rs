@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use parking_lot::RwLock;
 use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -169,7 +169,7 @@ impl LoadedConfig {
             path: pem.path.clone(),
             why,
         };
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(super::crypto_provider());
         let client = client_config(&pem, provider.clone()).map_err(unusable)?;
         let server = server_config(&pem, provider).map_err(unusable)?;
         Ok(LoadedConfig {

@@ -21,3 +21,12 @@ pub(crate) use explanation::add_likely_cause;
 pub use files::{CredentialError, CredentialFiles, KeyPairFiles, PemText};
 pub use identity::Identity;
 pub use replica_check::CertificateFault;
+
+/// The cryptography of all TLS connections.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but builds much faster than aws-lc"
+)]
+pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}

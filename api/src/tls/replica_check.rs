@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::ring;
 use rustls::pki_types::UnixTime;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{CertificateError, Error};
@@ -41,7 +40,7 @@ pub(super) fn find_certificate_faults(
         return Vec::new();
     };
     let roots = Arc::new(pem.authorities.clone());
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(super::crypto_provider());
     let now = UnixTime::now();
     let of_clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
         .build()

@@ -41,9 +41,7 @@ pub fn unused_variable_warnings(command: &Command, subcommand: Option<&str>) -> 
             _ if known.contains(name) => return None,
             _ => most_similar(name, &known),
         };
-        let tip = meant
-            .map(|meant| format!("; did you mean {meant}?"))
-            .unwrap_or_default();
+        let tip = meant.map_or_default(|meant| format!("; did you mean {meant}?"));
         Some(format!(
             "warning: the variable {} has no effect{tip}",
             name.escape_debug()

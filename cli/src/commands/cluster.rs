@@ -149,8 +149,7 @@ pub async fn run_member(arguments: &ClientArguments, verb: MemberVerb) -> Result
         let yes = |yes: bool| if yes { "yes" } else { "no" }.to_owned();
         let matched = member
             .matched_index
-            .map(|index| index.to_string())
-            .unwrap_or_default();
+            .map_or_default(|index| index.to_string());
         table.push(vec![
             member.name,
             member.address,

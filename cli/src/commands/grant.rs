@@ -115,8 +115,7 @@ impl ListView for v1::HeldAddress {
         let holder = self
             .holder
             .as_ref()
-            .map(|holder| holder.text.clone())
-            .unwrap_or_default();
+            .map_or_default(|holder| holder.text.clone());
         vec![vec![
             self.address.clone(),
             self.pool.clone(),

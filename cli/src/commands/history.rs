@@ -134,9 +134,7 @@ fn format_interval(interval: &v1::Interval, is_wide: bool) -> Vec<String> {
         None => without.to_owned(),
     };
     let cause = |end: &Option<v1::interval::End>| {
-        end.as_ref()
-            .map(|end| format_cause(&end.cause))
-            .unwrap_or_default()
+        end.as_ref().map_or_default(|end| format_cause(&end.cause))
     };
 
     // The text of an attachment also names its interface and its container.
@@ -244,7 +242,7 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
         page_size: args.limit,
         ..args.reading.to_message()
     };
-    let at = args.at.map(|at| at.to_string()).unwrap_or_default();
+    let at = args.at.map_or_default(|at| at.to_string());
     let request = v1::HistoryRequest {
         read: Some(read),
         of: args.of.into_reference(args.ordinal),

@@ -115,8 +115,7 @@ impl ListView for v1::Node {
             let egress = it
                 .holder
                 .as_ref()
-                .map(|holder| holder.name.clone())
-                .unwrap_or_default();
+                .map_or_default(|holder| holder.name.clone());
             let pinned = if it.pinned { "yes" } else { "no" }.to_owned();
             table.push(vec![
                 it.address.clone(),

@@ -13,7 +13,7 @@ use super::output;
 /// reason.
 pub async fn fetch(client: &Client, pod: &Namespaced, to: Option<IpAddr>) -> Option<v1::PodEgress> {
     let Namespaced { namespace, name } = pod.clone();
-    let destination = to.map(|to| to.to_string()).unwrap_or_default();
+    let destination = to.map_or_default(|to| to.to_string());
     let answer = client
         .explain_pod(v1::ExplainPodRequest {
             namespace,
@@ -51,7 +51,7 @@ pub fn format_pod_egress(egress: &v1::PodEgress, to: Option<IpAddr>) -> String {
 
     let has_destinations = egress.paths.iter().any(|it| !it.destinations.is_empty());
     for path in &egress.paths {
-        let destination = to.map(|to| format!(" to {to}")).unwrap_or_default();
+        let destination = to.map_or_default(|to| format!(" to {to}"));
         lines.push(list_facts(&format!(
             "From {}{destination}: {}",
             path.pod_address, path.verdict

@@ -140,9 +140,7 @@ fn describe_previous_owners(pool: &v1::Pool) -> Vec<String> {
         let known = SetAsideReason::ALL
             .iter()
             .find(|reason| reason.name() == name);
-        let why = known
-            .map(|reason| format!(": {}", reason.describe()))
-            .unwrap_or_default();
+        let why = known.map_or_default(|reason| format!(": {}", reason.describe()));
         format!("{}: {count} set aside ({name}{why})", pool.id())
     };
 

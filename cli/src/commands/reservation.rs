@@ -135,8 +135,7 @@ impl ListView for v1::Reservation {
             self.id(),
             phase,
             self.replicas
-                .map(|replicas| replicas.to_string())
-                .unwrap_or_default(),
+                .map_or_default(|replicas| replicas.to_string()),
             self.addresses.to_string(),
             self.pods.to_string(),
             format_blocks(self),
@@ -145,8 +144,7 @@ impl ListView for v1::Reservation {
             format_reasons(self),
             self.waiting
                 .as_ref()
-                .map(|wait| wait.text.clone())
-                .unwrap_or_default(),
+                .map_or_default(|wait| wait.text.clone()),
         ]]
     }
 

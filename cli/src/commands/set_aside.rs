@@ -107,8 +107,7 @@ impl ListView for v1::SetAsideAddress {
         let owner = self
             .owner
             .as_ref()
-            .map(|owner| owner.text.clone())
-            .unwrap_or_default();
+            .map_or_default(|owner| owner.text.clone());
         let strict = if self.strict { "yes" } else { "no" };
         vec![vec![
             self.address.clone(),

@@ -433,8 +433,8 @@ fn after_any_changes_and_elections_each_pod_has_a_source_that_its_balance_allows
             match step {
                 0..4 => {
                     let scoped = Some(EGRESSES[usize::from(below(3))].0).filter(|it| *it != egress);
-                    let now = Some(pod(node, (below(4) > 0).then_some(egress), scoped))
-                        .filter(|_| step > 0);
+                    let now =
+                        (step > 0).then_some(pod(node, (below(4) > 0).then_some(egress), scoped));
                     // With at most eight Pods no port block is halved.
                     let address = pod_ip(below(8));
                     routes.set_pod(address, now.clone());

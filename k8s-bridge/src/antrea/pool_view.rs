@@ -59,8 +59,7 @@ impl PoolView {
             let accepted = live
                 .object
                 .as_ref()
-                .map(|pool| Accepted::of(tables, pool))
-                .unwrap_or_default();
+                .map_or_default(|pool| Accepted::of(tables, pool));
             let in_force = row.waiting.is_none().then(|| row.ranges.clone());
             Some((
                 list_reserved_addresses(ledger, id, row),

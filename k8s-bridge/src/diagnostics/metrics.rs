@@ -64,7 +64,7 @@ impl Metrics {
     /// The current load, which is zero without a leader session.
     pub fn load(&self) -> Load {
         let session = self.session.lock().as_ref().and_then(Weak::upgrade);
-        session.map(|session| session.load()).unwrap_or_default()
+        session.map_or_default(|session| session.load())
     }
 
     /// Reports the load of this session until the session is dropped.

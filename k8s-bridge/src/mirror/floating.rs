@@ -243,9 +243,9 @@ impl FloatingWriter {
         };
         let mut lost = floating::read_first_ips(pod);
         lost.retain(|address| !addresses.contains(address));
-        let remedy = floating::format_ips(&lost)
-            .map(|lost| format!("; it has had {lost}, and only a new Pod can get another IP"))
-            .unwrap_or_default();
+        let remedy = floating::format_ips(&lost).map_or_default(|lost| {
+            format!("; it has had {lost}, and only a new Pod can get another IP")
+        });
         let text = format!("the Pod has no floating IP{lacking}: {why}{remedy}");
         Err(FloatingCause::NotGranted(text))
     }

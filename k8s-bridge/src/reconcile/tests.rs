@@ -126,8 +126,7 @@ impl Fixture {
             .report
             .state()
             .last_error
-            .map(|(_, why)| why)
-            .unwrap_or_default()
+            .map_or_default(|(_, why)| why)
     }
 }
 

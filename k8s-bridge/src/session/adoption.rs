@@ -275,10 +275,7 @@ impl Adoption {
         let translated = live.and_then(|live| {
             translate::translate(Accepted::default(), live.object.as_ref().ok()?, None, &()).ok()
         });
-        translated
-            .map(|it| it.extension)
-            .unwrap_or_default()
-            .of(action)
+        translated.map_or_default(|it| it.extension).of(action)
     }
 
     fn claims(&self) -> Claims<'_> {

@@ -334,8 +334,7 @@ fn reduce_custom(
         Deserialize::deserialize(wire.get("metadata").unwrap_or(&Value::Null))?;
     let managers = wire
         .pointer_mut("/metadata/managedFields")
-        .map(Value::take)
-        .unwrap_or_default();
+        .map_or_default(Value::take);
     let managers: Vec<_> = serde_json::from_value(managers).unwrap_or_default();
 
     let mut object = Object::from_value(kind, &wire);
@@ -343,7 +342,7 @@ fn reduce_custom(
         egress.record_managers(&managers);
     }
 
-    let status = wire.get_mut("status").map(Value::take).unwrap_or_default();
+    let status = wire.get_mut("status").map_or_default(Value::take);
     let live = Live {
         object,
         uid: metadata.uid.clone().unwrap_or_default(),

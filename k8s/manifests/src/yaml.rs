@@ -43,15 +43,17 @@ impl<'a> Yaml<'a> {
         (self.skipped + self.at.line()) as u64
     }
 
-    /// Parses the next non-empty document. Must not be called after an error.
+    /// Parses the next non-empty document. Must not be called after an error or `None`.
     pub(super) fn next_document(
         &mut self,
         budget: &mut Budget,
     ) -> Result<Option<Document>, ParseError> {
         loop {
             let event = match self.next_event()? {
-                Event::StreamEnd => return Ok(None),
-                Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd => continue,
+                Event::StreamEnd { .. } => return Ok(None),
+                Event::StreamStart { .. }
+                | Event::DocumentStart { .. }
+                | Event::DocumentEnd { .. } => continue,
                 event => event,
             };
             let line = self.line();
@@ -69,7 +71,7 @@ impl<'a> Yaml<'a> {
 
     fn next_event(&mut self) -> Result<Event<'a>, ParseError> {
         match self.parser.next() {
-            None => Ok(Event::StreamEnd),
+            None => Err(self.syntax_error("unexpected end of the text")),
             Some(Ok((event, span))) => {
                 self.at = span.start;
                 Ok(event)
@@ -106,13 +108,15 @@ impl<'a> Yaml<'a> {
         budget.charge_value(event.scalar().map_or(0, |(text, _)| text.len()))?;
         let anchor = event.anchor_id();
         let value = match event {
-            Event::Scalar(text, style, _, tag) => resolve_scalar(&text, style, tag.as_deref())
+            Event::Scalar {
+                value, style, tag, ..
+            } => resolve_scalar(&value, style, tag.as_deref())
                 .map_err(|what| self.syntax_error(what))?,
-            Event::SequenceStart(..) => self.parse_sequence(depth + 1, budget)?,
-            Event::MappingStart(..) => self.parse_mapping(depth + 1, budget)?,
-            Event::Alias(id) => budget.clone_value(
+            Event::SequenceStart { .. } => self.parse_sequence(depth + 1, budget)?,
+            Event::MappingStart { .. } => self.parse_mapping(depth + 1, budget)?,
+            Event::Alias { anchor_id, .. } => budget.clone_value(
                 self.anchors
-                    .get(&id)
+                    .get(&anchor_id)
                     .ok_or_else(|| self.syntax_error("an anchor contains itself"))?,
                 depth,
             )?,
@@ -129,7 +133,7 @@ impl<'a> Yaml<'a> {
         let mut items = Vec::with_capacity(1);
         loop {
             match self.next_event()? {
-                Event::SequenceEnd => return Ok(items.into()),
+                Event::SequenceEnd { .. } => return Ok(items.into()),
                 event => items.push(self.parse_node(event, depth, budget)?),
             }
         }
@@ -141,13 +145,13 @@ impl<'a> Yaml<'a> {
         let mut merged = BTreeSet::new();
         loop {
             let event = self.next_event()?;
-            if event == Event::MappingEnd {
+            if matches!(event, Event::MappingEnd { .. }) {
                 return Ok(fields.into());
             }
             if fields.is_empty() {
                 budget.charge_map()?;
             }
-            if event.scalar() == Some(("<<", ScalarStyle::Plain)) {
+            if matches!(event.scalar(), Some(("<<", ScalarStyle::Plain { .. }))) {
                 // In kubectl, a merge also replaces the keys that stand before it.
                 for (key, value) in self.parse_merge(depth, budget)? {
                     if fields.insert(key.clone(), value).is_none() {
@@ -208,7 +212,7 @@ fn resolve_scalar(
             .ok_or("the value does not match its tag")
     };
     let Some(tag) = tag else {
-        return if style == ScalarStyle::Plain {
+        return if matches!(style, ScalarStyle::Plain { .. }) {
             plain()
         } else {
             Ok(text.into())

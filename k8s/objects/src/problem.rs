@@ -263,7 +263,5 @@ pub enum Problem {
 
 /// The "did you mean" suffix of a message about an unknown name. Empty without a suggestion.
 pub fn did_you_mean(nearest: Option<&str>) -> String {
-    nearest
-        .map(|nearest| format!("; did you mean {nearest}?"))
-        .unwrap_or_default()
+    nearest.map_or_default(|nearest| format!("; did you mean {nearest}?"))
 }

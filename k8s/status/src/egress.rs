@@ -77,18 +77,12 @@ pub fn egress_status(ledger: &Ledger, row: &EgressRow, cluster: &str) -> EgressS
         .find_map(|(address, placement)| Some((address, (*placement)?)));
     let addresses = granted.iter().map(|(ip, placement)| EgressAddress {
         ip: *ip,
-        node: placement
-            .map(|placement| placement.node.clone())
-            .unwrap_or_default(),
+        node: placement.map_or_default(|placement| placement.node.clone()),
     });
 
     EgressStatus {
-        egress_node: first
-            .map(|(_, placement)| placement.node.clone())
-            .unwrap_or_default(),
-        egress_ip: first
-            .map(|(address, _)| address.to_string())
-            .unwrap_or_default(),
+        egress_node: first.map_or_default(|(_, placement)| placement.node.clone()),
+        egress_ip: first.map_or_default(|(address, _)| address.to_string()),
         egress_ips: addresses.collect(),
         conditions: vec![
             build_allocated_condition(ledger, row),

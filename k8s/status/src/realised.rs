@@ -178,8 +178,7 @@ pub fn realised_status(
 
     let (egress_node, egress_ip) = carried
         .first()
-        .map(|it| (it.node.clone(), it.ip.to_string()))
-        .unwrap_or_default();
+        .map_or_default(|it| (it.node.clone(), it.ip.to_string()));
     let allocated = (!is_static).then(|| build_allocated_condition(ledger, row));
     EgressStatus {
         egress_node,

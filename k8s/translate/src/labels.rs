@@ -58,8 +58,7 @@ pub(super) fn why_ignored(
         return None;
     }
     let place = annotations::describe_other_sites(meant, site)
-        .map(|places| format!(", on {places}"))
-        .unwrap_or_default();
+        .map_or_default(|places| format!(", on {places}"));
     Some(format!(
         "has no effect as a label: write {meant} under annotations{place}"
     ))

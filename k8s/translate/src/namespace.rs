@@ -10,9 +10,7 @@ const NAME: &str = "kubernetes.io/metadata.name";
 /// The labels of the Namespace of this name, for pools that select Namespaces. In files, the label
 /// of its name may be missing, or the Namespace itself.
 pub(super) fn labels(name: &Name, namespace: Option<&Namespace>) -> Labels {
-    let mut labels = namespace
-        .map(|namespace| namespace.metadata.labels.clone())
-        .unwrap_or_default();
+    let mut labels = namespace.map_or_default(|namespace| namespace.metadata.labels.clone());
     labels.insert(NAME.into(), name.clone());
     labels
 }

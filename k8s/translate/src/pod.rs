@@ -171,9 +171,9 @@ fn retain_reserved_networks(
 ) {
     if !networks.is_empty() {
         let set = lookup.object(&Key::stateful_set(id));
-        let reserved = set
-            .map(|set| stateful_set::stateful_set_network_layout(&set, within, lookup).networks)
-            .unwrap_or_default();
+        let reserved = set.map_or_default(|set| {
+            stateful_set::stateful_set_network_layout(&set, within, lookup).networks
+        });
         networks.retain(|network| reserved.iter().any(|other| other.label == network.label));
     }
 }

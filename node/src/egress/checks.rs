@@ -136,8 +136,7 @@ impl Plan<'_> {
                     Some(_) => check_forwarding(family, settings).err(),
                     None => Some(NodeFault::CiliumMode),
                 })
-                .map(|fault| fault.to_string())
-                .unwrap_or_default()
+                .map_or_default(|fault| fault.to_string())
         });
 
         // Without another address, the tunnel's fault says so.
@@ -217,10 +216,7 @@ impl Plan<'_> {
 
         let mut scoped = v1::ScopedFaults {
             pools_without_tunnel: without_tunnel.map(|pool| pool.name.clone()).collect(),
-            tunnel: faults
-                .find(Scope::Tunnel)
-                .map(String::from)
-                .unwrap_or_default(),
+            tunnel: faults.find(Scope::Tunnel).map_or_default(String::from),
             ips: faults
                 .list_ips()
                 .map(|(address, why)| (address.to_string(), why.to_owned()))

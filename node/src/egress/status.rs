@@ -124,8 +124,7 @@ impl Reporter {
             let Count { packets, bytes } = readings
                 .sent
                 .get(address)
-                .map(|(_, count)| *count)
-                .unwrap_or_default();
+                .map_or_default(|(_, count)| *count);
 
             v1::CarriedAddress {
                 address: address.to_string(),

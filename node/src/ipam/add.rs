@@ -195,8 +195,7 @@ impl AddServer {
         answer.unwrap_or_else(|_| {
             let refusal = self
                 .read_refusal()
-                .map(|why| format!(" (last error: {why})"))
-                .unwrap_or_default();
+                .map_or_default(|why| format!(" (last error: {why})"));
             Err(Code::TryAgainLater.because(format!("{last}{refusal}")))
         })
     }

@@ -86,7 +86,7 @@ impl Location {
             Location::Bucket(bucket, prefix) => {
                 // reqwest 0.13 panics if the process has no provider. An error means that it has
                 // one.
-                drop(rustls::crypto::ring::default_provider().install_default());
+                drop(holdfast_api::tls::crypto_provider().install_default());
                 let retry = RetryConfig {
                     max_retries: RETRIES,
                     retry_timeout: TRANSFER_TIMEOUT,

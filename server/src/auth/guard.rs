@@ -261,7 +261,7 @@ pub async fn authorize_request(
 pub async fn allow_request(request: Request, next: Next) -> Response {
     let is_closed = |it: &Connected| {
         !it.ticket
-            .authenticate(|| it.address.map(|at| at.ip().to_string()).unwrap_or_default())
+            .authenticate(|| it.address.map_or_default(|at| at.ip().to_string()))
     };
     if request.extensions().get().is_some_and(is_closed) {
         connection_closed_response()

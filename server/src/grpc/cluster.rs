@@ -205,7 +205,7 @@ fn encode_member(member: &MemberStatus) -> v1::Member {
 }
 
 fn encode_member_list(status: &ReplicaStatus) -> v1::MemberListResponse {
-    let cluster_id = status.cluster.map(|id| id.to_string()).unwrap_or_default();
+    let cluster_id = status.cluster.map_or_default(|id| id.to_string());
     let items = status.members.iter().map(encode_member).collect();
     v1::MemberListResponse {
         cluster_id,
@@ -571,7 +571,7 @@ impl<R: Replica> Service for ClusterService<R> {
         let status = self
             .change_membership(MemberChange::Transfer(to), &metadata, &extensions)
             .await?;
-        let leader = status.leader.map(|leader| leader.name).unwrap_or_default();
+        let leader = status.leader.map_or_default(|leader| leader.name);
         Ok(Response::new(v1::LeaderTransferResponse { leader }))
     }
 

@@ -435,8 +435,7 @@ fn explain_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Exp
             let row = ledger.tables().reservations().get(&id);
             let wait = row.and_then(|row| views::reservation_wait(ledger, &id, row));
             let wait = wait
-                .map(|wait| format!("; the StatefulSet {}", describe_wait(Some(&wait))))
-                .unwrap_or_default();
+                .map_or_default(|wait| format!("; the StatefulSet {}", describe_wait(Some(&wait))));
             let usage = earlier.map_or(format!("uses {holds}"), |node| {
                 format!(
                     "cannot use {holds} until an earlier Pod's attachment on Node {node} ends; if that Node is dead, \
@@ -507,8 +506,7 @@ fn explain_egress(ledger: &Ledger, name: &Name, row: &EgressRow) -> Vec<v1::Expl
                 .collect(),
             nodes: row.items[position]
                 .granted()
-                .map(|address| node_eligibility(ledger, address))
-                .unwrap_or_default(),
+                .map_or_default(|address| node_eligibility(ledger, address)),
             ..new_explanation("Egress", name, "")
         }
     };

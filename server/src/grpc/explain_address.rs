@@ -321,9 +321,7 @@ fn describe_lost_pods(ledger: &Ledger, address: IpAddr) -> Option<String> {
     let pods = row.pods.iter().map(pod).collect::<Vec<_>>().join(" and ");
     // A deadline of 0 has passed already, and only waits for the next entry.
     let until = ledger.lost_until(address).filter(|until| *until > 0);
-    let until = until
-        .map(|until| format!(", or at {} at the latest", time(until)))
-        .unwrap_or_default();
+    let until = until.map_or_default(|until| format!(", or at {} at the latest", time(until)));
     Some(format!(
         "{pods} may still be using it, although the Pod object is deleted; this lasts until the Node is Ready and has \
          stopped the Pod, or is deleted, out of service or fenced{until}"

@@ -183,7 +183,7 @@ fn add_reserved_rows(rows: &mut BTreeMap<RowKey, Row>, ledger: &Ledger, id: &Sta
                 uid: None,
                 set: Some(set.clone()),
                 node: tables.floating().get(&pod.uid).map(|row| row.node.clone()),
-                pools: spec.map(|spec| spec.pools.clone()).unwrap_or_default(),
+                pools: spec.map_or_default(|spec| spec.pools.clone()),
                 state: State::Waiting,
                 reason: why.to_string(),
             };

@@ -159,7 +159,7 @@ pub fn encode_page_item(it: &store::Interval) -> (String, v1::Interval) {
 }
 
 fn encode_interval_end(edge: &Edge) -> v1::interval::End {
-    let cause = edge.cause.as_ref().map(change::cause).unwrap_or_default();
+    let cause = edge.cause.as_ref().map_or_default(change::cause);
     v1::interval::End {
         revision: edge.revision,
         index: edge.index,

@@ -182,11 +182,7 @@ impl<R: Replica> LedgerService<R> {
             index: self.replica.applied_index().unwrap_or(0),
             stale_by_ms: staleness
                 .map(|age| u64::try_from(age.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX)),
-            cluster_id: self
-                .replica
-                .cluster()
-                .map(|id| id.to_string())
-                .unwrap_or_default(),
+            cluster_id: self.replica.cluster().map_or_default(|id| id.to_string()),
             served_by: self.name.clone(),
             ..v1::Header::default()
         })

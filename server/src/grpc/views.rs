@@ -37,7 +37,7 @@ pub fn encode_set_aside(
         pool: row.pool.to_string(),
         owner: Some(holder(&row.former)),
         since: time(row.since),
-        until: row.until.map(time).unwrap_or_default(),
+        until: row.until.map_or_default(time),
         strict: row.is_closed(),
         reason: reason.name().to_owned(),
     }
@@ -105,9 +105,7 @@ pub fn encode_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Pool> {
         retired_held: usage.retired,
         waiting,
         state,
-        namespaces: declared
-            .map(|row| row.wanted.tenants.namespaces.to_string())
-            .unwrap_or_default(),
+        namespaces: declared.map_or_default(|row| row.wanted.tenants.namespaces.to_string()),
         quota: declared.and_then(|row| row.wanted.tenants.quota),
         annotations: to_owned_keys(pool_annotations(tables, id)),
         withheld: ledger.list_idle(id).map(Range::brief).collect(),
@@ -241,7 +239,7 @@ pub fn encode_reservation(
         source: row.source.to_string(),
         start: spec.map(|spec| spec.start),
         replicas: spec.map(|spec| spec.replicas),
-        pools: spec.map(|spec| spec.pools.to_message()).unwrap_or_default(),
+        pools: spec.map_or_default(|spec| spec.pools.to_message()),
         addresses: saturating_u32(holdings.len()),
         pods: saturating_u32(pods),
         blocks: blocks.iter().take(BLOCKS_MAX).map(encode_block).collect(),
@@ -509,10 +507,7 @@ fn encode_egress_address(
         (None, ..) => ("Static", String::new()),
         (_, None, _) => (
             "Waiting",
-            waiting
-                .as_ref()
-                .map(|wait| wait.text.clone())
-                .unwrap_or_default(),
+            waiting.as_ref().map_or_default(|wait| wait.text.clone()),
         ),
         (Some(pool), Some(address), None) => {
             ("Unplaced", unplaced.reason_for(ledger, pool, address))

@@ -62,7 +62,7 @@ impl Proxy {
     }
 
     fn parse(setting: &'static str, url: &str, server: &Uri) -> Result<Proxy, InvalidProxy> {
-        let intercept = Matcher::builder().all(url).build().intercept(server);
+        let intercept = Matcher::builder().all(url).build_lossy().intercept(server);
         let is_supported =
             |it: &Intercept| !matches!(it.uri().scheme_str(), Some("socks4" | "socks4a"));
         intercept
@@ -165,9 +165,7 @@ mod tests {
             ),
         ] {
             let proxy = select(server, proxy_url, environment).expect("is valid");
-            let url = proxy
-                .map(|it| it.intercept.uri().to_string())
-                .unwrap_or_default();
+            let url = proxy.map_or_default(|it| it.intercept.uri().to_string());
             assert_eq!(url, wanted, "{server} {proxy_url} {environment}");
         }
     }

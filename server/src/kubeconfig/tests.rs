@@ -55,9 +55,12 @@ impl ApiServer {
         let directory = tempfile::tempdir().expect("a temporary directory");
         std::fs::write(directory.path().join("ca.crt"), made.cert.pem()).expect("writes");
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-        let tls = ServerConfig::builder()
-            .with_no_client_auth()
-            .with_single_cert(vec![made.cert.der().clone()], key);
+        let tls =
+            ServerConfig::builder_with_provider(Arc::new(holdfast_api::tls::crypto_provider()))
+                .with_safe_default_protocol_versions()
+                .expect("the provider has them")
+                .with_no_client_auth()
+                .with_single_cert(vec![made.cert.der().clone()], key);
         let mut tls = tls.expect("they belong together");
         tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let tls = TlsAcceptor::from(Arc::new(tls));

@@ -390,12 +390,8 @@ pub fn subject(action: &Action) -> (String, String) {
         Action::Sweep(it) => it
             .gone
             .first()
-            .map(|gone| kind_and_name(&gone.object))
-            .unwrap_or_default(),
+            .map_or_default(|gone| kind_and_name(&gone.object)),
         // Only the bridge and the leader propose the others.
-        _ => declared(action)
-            .as_ref()
-            .map(kind_and_name)
-            .unwrap_or_default(),
+        _ => declared(action).as_ref().map_or_default(kind_and_name),
     }
 }

@@ -610,9 +610,7 @@ fn describe_session(session: &Session) -> String {
 }
 
 fn format_cool_down(until: Option<Millis>) -> String {
-    until
-        .map(|until| format!(", in cool-down until {}", time(until)))
-        .unwrap_or_default()
+    until.map_or_default(|until| format!(", in cool-down until {}", time(until)))
 }
 
 /// The holder may be the same, with a new UID, pool, or role of the address.

@@ -47,7 +47,7 @@ impl Ledger {
             }
             _ => {}
         }
-        let detached = old.map(|old| old.detached.clone()).unwrap_or_default();
+        let detached = old.map_or_default(|old| old.detached.clone());
         if old.is_some_and(|old| old.boot != boot) {
             self.end_reports(&node, None);
         }

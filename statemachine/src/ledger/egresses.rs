@@ -298,7 +298,7 @@ impl Ledger {
             None => self.creation_key(put, stamp),
         };
 
-        let before = old.map(|row| row.items).unwrap_or_default();
+        let before = old.map_or_default(|row| row.items);
         for item in &before {
             let kept = items
                 .iter()
@@ -428,8 +428,7 @@ impl Ledger {
             .tables()
             .egresses()
             .get(name)
-            .map(|row| row.stamp)
-            .unwrap_or_default();
+            .map_or_default(|row| row.stamp);
         let since = previous.as_ref().map(|(since, _)| *since);
         if previous.is_none_or(|(_, old)| old != waiting) {
             let object = ObjectId::Egress(name.clone());
@@ -613,8 +612,7 @@ impl Ledger {
             .tables()
             .egresses()
             .get(name)
-            .map(|row| row.items.clone())
-            .unwrap_or_default();
+            .map_or_default(|row| row.items.clone());
         for (position, item) in (0u32..)
             .zip(items)
             .filter(|(_, item)| item.pool.as_ref() == Some(&pool.name))
@@ -638,8 +636,7 @@ impl Ledger {
                 .tables()
                 .egresses()
                 .get(name)
-                .map(|row| row.stamp)
-                .unwrap_or_default();
+                .map_or_default(|row| row.stamp);
             self.set_egress_item(
                 name,
                 position,

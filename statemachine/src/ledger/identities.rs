@@ -119,8 +119,7 @@ impl Ledger {
         let known = self
             .holders()
             .reservation_holdings(id)
-            .map(|held| held.ordinals_from(0, usize::MAX))
-            .unwrap_or_default()
+            .map_or_default(|held| held.ordinals_from(0, usize::MAX))
             .into_iter();
         known
             .filter(|ordinal| !self.has_pod(id, *ordinal))

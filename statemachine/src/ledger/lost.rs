@@ -105,8 +105,7 @@ impl Ledger {
             .tables()
             .lost()
             .get(&address)
-            .map(|row| row.pods.clone())
-            .unwrap_or_default();
+            .map_or_default(|row| row.pods.clone());
         if pods.iter().any(|other| other.pod.uid == lost.pod.uid) {
             return;
         }

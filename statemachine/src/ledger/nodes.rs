@@ -47,7 +47,7 @@ fn build_node_row(source: &Source, put: &PutNode, old: Option<&NodeRow>, time: M
         kubelet: put.kubelet,
         kubelet_since: unchanged.map_or(time, |row| row.kubelet_since),
         fenced: put.kubelet != Kubelet::Ready && old.is_some_and(|row| row.fenced),
-        stamp: old.map(|row| row.stamp).unwrap_or_default(),
+        stamp: old.map_or_default(|row| row.stamp),
     }
 }
 

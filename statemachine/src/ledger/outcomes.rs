@@ -130,8 +130,6 @@ impl Ledger {
             .reservations()
             .get(id)
             .and_then(|row| row.waiting.as_ref());
-        waiting
-            .map(|(_, waiting)| waiting.clone())
-            .unwrap_or_default()
+        waiting.map_or_default(|(_, waiting)| waiting.clone())
     }
 }

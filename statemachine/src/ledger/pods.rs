@@ -63,9 +63,7 @@ impl Ledger {
         }
 
         let former = self.tables().ordinals().get(&key);
-        let (retained, left) = former
-            .map(|row| (row.retained, row.left))
-            .unwrap_or_default();
+        let (retained, left) = former.map_or_default(|row| (row.retained, row.left));
         let bound = BoundPod {
             pod,
             pools: pools.to_vec(),

@@ -211,8 +211,7 @@ impl Ledger {
             .tables()
             .pools()
             .get(pool)
-            .map(|row| row.ranges.as_slice())
-            .unwrap_or_default();
+            .map_or_default(|row| row.ranges.as_slice());
         let dropped = in_force.iter().flat_map(|range| range.without_all(ranges));
         let held =
             dropped.flat_map(|range| self.tables().grants().range(range.first()..=range.last()));
@@ -234,8 +233,7 @@ impl Ledger {
             .tables()
             .egresses()
             .get(&name)
-            .map(|row| row.items.as_slice())
-            .unwrap_or_default();
+            .map_or_default(|row| row.items.as_slice());
         items.iter().any(|item| item.chosen == Some(address))
     }
 
@@ -394,10 +392,7 @@ impl Ledger {
         cool_down: u64,
     ) {
         let old = self.tables().retired().get(pool).cloned();
-        let before = old
-            .as_ref()
-            .map(|row| row.ranges.as_slice())
-            .unwrap_or_default();
+        let before = old.as_ref().map_or_default(|row| row.ranges.as_slice());
         let mut ranges: Vec<Range> = before
             .iter()
             .flat_map(|range| range.without_all(in_force))

@@ -131,6 +131,6 @@ impl Ledger {
             .running()
             .get(at)
             .filter(|row| row.uid == *uid);
-        row.map(|row| row.addresses.as_slice()).unwrap_or_default()
+        row.map_or_default(|row| row.addresses.as_slice())
     }
 }

@@ -57,9 +57,7 @@ impl Ledger {
             OwnerKey::Reservation(id) => Some(id),
             _ => None,
         };
-        let tails = headroom_of
-            .map(|id| self.spaces().tails_of(id))
-            .unwrap_or_default();
+        let tails = headroom_of.map_or_default(|id| self.spaces().tails_of(id));
         let own = Own {
             headroom_of,
             tails: &tails,

@@ -122,8 +122,7 @@ impl Ledger {
             .reservations()
             .get(id)
             .and_then(|row| row.spec.as_ref());
-        spec.map(|spec| self.list_needed_addresses(id, spec))
-            .unwrap_or_default()
+        spec.map_or_default(|spec| self.list_needed_addresses(id, spec))
     }
 
     /// The free space of each of these pools, for a request of `needed` addresses.

@@ -316,8 +316,7 @@ impl Ledger {
         let mut ordinals = self
             .holders()
             .reservation_holdings(id)
-            .map(|held| held.ordinals_from(first, most))
-            .unwrap_or_default();
+            .map_or_default(|held| held.ordinals_from(first, most));
         ordinals.extend(self.ordinals_with_rows(id, first).take(most));
         ordinals.into_iter().take(most).collect()
     }
@@ -409,8 +408,7 @@ impl Ledger {
         let addresses = self
             .holders()
             .reservation_holdings(id)
-            .map(|held| held.ordinal_addresses(ordinal))
-            .unwrap_or_default();
+            .map_or_default(|held| held.ordinal_addresses(ordinal));
         for address in addresses {
             self.release_address(address);
         }

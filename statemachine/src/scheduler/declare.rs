@@ -116,11 +116,9 @@ impl Scheduler {
     fn set_node_input(&mut self, id: u32, input: Option<NodeInput>) {
         let now = input
             .as_ref()
-            .map(|input| input.excluded.clone())
-            .unwrap_or_default();
+            .map_or_default(|input| input.excluded.clone());
         let before = std::mem::replace(&mut self.nodes[id].input, input)
-            .map(|input| input.excluded)
-            .unwrap_or_default();
+            .map_or_default(|input| input.excluded);
         self.update_ring_memberships(id);
         for pool in now.symmetric_difference(&before) {
             let count = self.exclusions.remove(pool).unwrap_or(0);

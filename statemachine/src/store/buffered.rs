@@ -160,8 +160,7 @@ impl BufferedTree {
             .lock()
             .journal
             .as_mut()
-            .map(std::mem::take)
-            .unwrap_or_default()
+            .map_or_default(std::mem::take)
     }
 
     pub(crate) fn stop_journal(&self) {

@@ -133,7 +133,7 @@ fn every_rule_is_cited_by_a_test() {
         } else {
             text.split_once("#[cfg(test)]").map(|(_, tests)| tests)
         };
-        shown.extend(tests.map(cited).unwrap_or_default());
+        shown.extend(tests.map_or_default(cited));
     }
     let defined = defined();
     let missing: Vec<&Rule> = defined.difference(&shown).collect();

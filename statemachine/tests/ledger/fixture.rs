@@ -560,9 +560,7 @@ impl<M: Machine> Fixture<M> {
 
     pub fn waiting(&self, name: &str) -> Vec<Waiting> {
         match self.row(&Key::Reservation(set(name))) {
-            Some(Row::Reservation(row)) => {
-                row.waiting.map(|(_, waiting)| waiting).unwrap_or_default()
-            }
+            Some(Row::Reservation(row)) => row.waiting.map_or_default(|(_, waiting)| waiting),
             _ => Vec::new(),
         }
     }

@@ -73,7 +73,7 @@ fn a_preview_returns_the_changes_without_applying_them() {
         store.preview(&command(refused)),
         Err(Rejection::Malformed { .. })
     ));
-    assert!(before == (rows(), store.meta()));
+    assert_eq!(before, (rows(), store.meta()));
     assert_eq!(store.check().unwrap(), store.meta());
     let done = store.apply(&entry(2, vec![grant("b", 0)]), b"").unwrap();
     let events = |changes: &[Change]| -> Vec<_> {

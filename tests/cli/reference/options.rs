@@ -22,10 +22,7 @@ fn flag_tables(name: &str) -> String {
     }
     let section = |heading: Option<&str>| {
         let flags = flag_table(arguments(&command).filter(|arg| arg.get_help_heading() == heading));
-        heading
-            .map(|heading| format!("### {heading}\n\n"))
-            .unwrap_or_default()
-            + &flags
+        heading.map_or_default(|heading| format!("### {heading}\n\n")) + &flags
     };
     headings
         .into_iter()

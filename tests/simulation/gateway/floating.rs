@@ -132,7 +132,7 @@ impl World {
         for (ordinal, pod) in &self.api.floating.pods {
             let item = v1::FloatingIp {
                 address: floating_ip(*ordinal).to_string(),
-                pod_ip: pod.ip.map(|ip| ip.to_string()).unwrap_or_default(),
+                pod_ip: pod.ip.map_or_default(|ip| ip.to_string()),
                 ..v1::FloatingIp::default()
             };
             if pod.node == node {

@@ -313,5 +313,8 @@ fn the_witnesses_renew_it_without_a_leader_until_their_agents_are_gone() {
     world.run_for(FAILOVER);
     assert_eq!(world.machines[HOST].passing_ips(), [floating_ip(0)]);
     world.run_for(LONG_WAIT);
-    assert!(world.machines[HOST].passing_ips().is_empty());
+    assert_eq!(
+        world.machines[HOST].passing_ips(),
+        [] as [std::net::IpAddr; 0]
+    );
 }

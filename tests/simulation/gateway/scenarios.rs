@@ -201,7 +201,7 @@ fn without_most_witnesses_an_ip_stays_until_an_operator_says_that_they_are_off()
         world.power_off(1..4);
         world.run_for(30_000);
         world.expect_blocker("if n1, n2, n3 will not");
-        assert!(world.machines[0].passing_ips().is_empty());
+        assert_eq!(world.machines[0].passing_ips(), [] as [std::net::IpAddr; 0]);
         let node = world.api.edit_node(1);
         node.is_deleted = is_deleted;
         node.is_out_of_service = !is_deleted;
@@ -455,7 +455,7 @@ fn an_agent_that_would_misroute_hosts_no_ip_and_is_reported() {
     world.machines[2].tamper = Some(|report| report.supports_vlans = false);
     world.machines[2].terminate_agent(true, &mut world.network);
     world.run_for(8_000);
-    assert!(world.machines[2].passing_ips().is_empty());
+    assert_eq!(world.machines[2].passing_ips(), [] as [std::net::IpAddr; 0]);
     assert!(
         world.machines[..2]
             .iter()

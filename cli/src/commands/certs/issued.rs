@@ -26,9 +26,7 @@ impl CertificateInfo {
         let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
         let (_, certificate) = X509Certificate::from_der(&der).ok()?;
         let names = certificate.subject_alternative_name().ok().flatten();
-        let names = names
-            .map(|names| names.value.general_names.clone())
-            .unwrap_or_default();
+        let names = names.map_or_default(|names| names.value.general_names.clone());
         let mut hosts: Vec<String> = names.iter().filter_map(san_to_host).collect();
         hosts.sort();
         let organizations = certificate.subject().iter_organization();

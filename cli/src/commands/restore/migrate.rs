@@ -49,7 +49,7 @@ pub async fn migrate(args: MigrateArgs) -> Result<(), Failure> {
             "WARNING: never start another previous member with its old data: it could allocate duplicate IPs",
         );
     }
-    let group = cluster.map(|id| id.to_string()).unwrap_or_default();
+    let group = cluster.map_or_default(|id| id.to_string());
     print_lines(format_args!(
         "{name} is the only member of the new cluster {group}: revision {revision}"
     ))

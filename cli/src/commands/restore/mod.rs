@@ -384,7 +384,7 @@ impl FirstMember {
         eprint_line(
             "WARNING: if the old cluster still has a quorum, starting this replica stops it: use `member replace`",
         );
-        let group = cluster.map(|id| id.to_string()).unwrap_or_default();
+        let group = cluster.map_or_default(|id| id.to_string());
         print_lines(format_args!(
             "{name} is the only member of the new cluster {group}: entry {last_log}, revision {revision}"
         ))

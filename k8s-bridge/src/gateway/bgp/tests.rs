@@ -107,16 +107,14 @@ fn condition(status: &Value, kind: &str) -> String {
         .iter()
         .find(|it| it["type"] == kind);
     let text = |it: &Value, field: &str| it[field].as_str().expect("text").to_owned();
-    found
-        .map(|it| {
-            format!(
-                "{} {}: {}",
-                text(it, "status"),
-                text(it, "reason"),
-                text(it, "message")
-            )
-        })
-        .unwrap_or_default()
+    found.map_or_default(|it| {
+        format!(
+            "{} {}: {}",
+            text(it, "status"),
+            text(it, "reason"),
+            text(it, "message")
+        )
+    })
 }
 
 #[test]

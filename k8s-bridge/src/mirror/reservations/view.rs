@@ -40,11 +40,7 @@ impl View {
                 .iter()
                 .map(|owner| owner.uid.as_str().into())
                 .collect(),
-            status: object
-                .data
-                .get_mut("status")
-                .map(Value::take)
-                .unwrap_or_default(),
+            status: object.data.get_mut("status").map_or_default(Value::take),
             managers: managers.unwrap_or_default(),
         };
         (key, view)

@@ -76,11 +76,7 @@ async fn adopt(ledger: &InMemory, listed: &[Listed]) -> Result<(), String> {
     .await
     {
         Ok(Ok(())) => Ok(()),
-        _ => Err(report
-            .state()
-            .last_error
-            .map(|(_, why)| why)
-            .unwrap_or_default()),
+        _ => Err(report.state().last_error.map_or_default(|(_, why)| why)),
     }
 }
 

@@ -277,8 +277,7 @@ fn what_the_comments_invite_to_does_what_they_say() {
         let held = ledger.holdings(&id);
         (
             held.first()
-                .map(|holding| holding.address.to_string())
-                .unwrap_or_default(),
+                .map_or_default(|holding| holding.address.to_string()),
             held.len(),
         )
     };

@@ -71,8 +71,7 @@ pub fn openapi_schema(kind: Kind) -> Value {
     };
     definition
         .pointer_mut("/spec/versions/0/schema/openAPIV3Schema")
-        .map(Value::take)
-        .unwrap_or_default()
+        .map_or_default(Value::take)
 }
 
 /// The CRDs of one API group, or of all, as YAML documents that are ready to apply.

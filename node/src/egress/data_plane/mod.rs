@@ -447,8 +447,7 @@ impl DataPlane {
             .report
             .traffic
             .as_ref()
-            .map(list_unanswered)
-            .unwrap_or_default();
+            .map_or_default(list_unanswered);
         for (address, ..) in list_unanswered(&report).difference(&before) {
             if let Some(claim) = self
                 .claims

@@ -380,7 +380,7 @@ impl Plane {
 
     fn apply_topology(&mut self, topology: &v1::Topology) {
         let own = topology.nodes.iter().find(|it| it.name == self.node);
-        self.next.report.own_addresses = own.map(|it| it.addresses.clone()).unwrap_or_default();
+        self.next.report.own_addresses = own.map_or_default(|it| it.addresses.clone());
         // The next ones by name, and then the first.
         let others = topology.nodes.iter().filter(|it| it.name != self.node);
         let mut others: Vec<(bool, &String)> =
@@ -475,7 +475,7 @@ impl Plane {
             .iter()
             .map(|(address, target)| v1::FloatingIp {
                 address: address.to_string(),
-                pod_ip: target.pod_ip.map(|ip| ip.to_string()).unwrap_or_default(),
+                pod_ip: target.pod_ip.map_or_default(|ip| ip.to_string()),
                 pod_uid: target.uid.clone(),
                 ..v1::FloatingIp::default()
             });

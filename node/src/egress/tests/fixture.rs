@@ -193,7 +193,7 @@ impl Node {
             address: address.to_owned(),
             node: node.to_owned(),
             selected: egress.is_some(),
-            egress: egress.map(|_| format!("of {source}")).unwrap_or_default(),
+            egress: egress.map_or_default(|_| format!("of {source}")),
             source: source.to_owned(),
             port_block: if egress.is_some() { 9 } else { 0 },
             shared_block: if egress.is_some() { 6 } else { 0 },
@@ -238,7 +238,7 @@ impl Node {
         let (source, egress_node) = egress.unwrap_or_default();
         let route = v1::DestinationRoute {
             destinations: cidrs.iter().map(ToString::to_string).collect(),
-            egress: egress.map(|_| format!("of {source}")).unwrap_or_default(),
+            egress: egress.map_or_default(|_| format!("of {source}")),
             source: source.to_owned(),
             egress_node: egress_node.to_owned(),
             realised: true,

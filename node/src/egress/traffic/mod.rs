@@ -273,8 +273,7 @@ impl Monitor {
 
             let (pod, destination) = misses
                 .example
-                .map(|(pod, to)| (pod.to_string(), to.to_string()))
-                .unwrap_or_default();
+                .map_or_default(|(pod, to)| (pod.to_string(), to.to_string()));
             let PathId {
                 address,
                 pod_node,

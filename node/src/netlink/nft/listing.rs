@@ -102,10 +102,7 @@ impl fmt::Display for Table {
             writeln!(
                 f,
                 "  chain {name}{}",
-                chain
-                    .comment()
-                    .map(|hook| format!(" {hook}"))
-                    .unwrap_or_default()
+                chain.comment().map_or_default(|hook| format!(" {hook}"))
             )?;
             for rule in &chain.rules {
                 writeln!(f, "    {}", format_rule(rule))?;

@@ -38,8 +38,7 @@ pub fn build_rejoin_actions(ledger: &Ledger, agent: &PutAgent) -> Result<Vec<Act
     let agents = ledger.tables().agents();
     let previous = agents
         .get(&agent.node)
-        .map(|row| row.machine.clone())
-        .unwrap_or_default();
+        .map_or_default(|row| row.machine.clone());
     let others = agents
         .iter()
         .filter(|(node, _)| **node != agent.node)

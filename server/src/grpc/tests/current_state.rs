@@ -23,7 +23,7 @@ async fn reservation(served: &TestServer, name: &str) -> v1::Reservation {
 }
 
 fn reasons(wait: Option<v1::Wait>) -> String {
-    wait.map(|wait| wait.text).unwrap_or_default()
+    wait.map_or_default(|wait| wait.text)
 }
 
 #[tokio::test]

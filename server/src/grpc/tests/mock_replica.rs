@@ -131,7 +131,7 @@ impl Replica for MockReplica {
         let one_less = |left: u64| left.checked_sub(1);
         if self
             .unconfirmed
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less)
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, one_less)
             .is_err()
         {
             return Ok(());

@@ -68,10 +68,7 @@ impl LostPods {
     }
 
     fn worst_node_state(&self) -> PodTermination {
-        self.nodes
-            .last()
-            .map(|(remains, _)| *remains)
-            .unwrap_or_default()
+        self.nodes.last().map_or_default(|(remains, _)| *remains)
     }
 
     /// The caller must then call `refresh_deadline` for the address.

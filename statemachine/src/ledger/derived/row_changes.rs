@@ -116,8 +116,8 @@ impl Derive for PoolRow {
         old: Option<&PoolRow>,
         new: Option<&PoolRow>,
     ) {
-        let before = old.map(|row| row.ranges.as_slice()).unwrap_or_default();
-        let now = new.map(|row| row.ranges.as_slice()).unwrap_or_default();
+        let before = old.map_or_default(|row| row.ranges.as_slice());
+        let now = new.map_or_default(|row| row.ranges.as_slice());
         let have_ranges_changed = before != now;
         if have_ranges_changed {
             derived.spaces.set_ranges(tables, pool, before, now);
@@ -201,8 +201,7 @@ impl Derive for RetiredRow {
         old: Option<&RetiredRow>,
         new: Option<&RetiredRow>,
     ) {
-        let ranges =
-            |row: Option<&RetiredRow>| row.map(|row| row.ranges.clone()).unwrap_or_default();
+        let ranges = |row: Option<&RetiredRow>| row.map_or_default(|row| row.ranges.clone());
         let before = ranges(old);
         let now = ranges(new);
         if before != now {
@@ -600,7 +599,7 @@ impl Derive for EgressRow {
         old: Option<&EgressRow>,
         new: Option<&EgressRow>,
     ) {
-        let items = |row: Option<&EgressRow>| row.map(|row| row.items.clone()).unwrap_or_default();
+        let items = |row: Option<&EgressRow>| row.map_or_default(|row| row.items.clone());
         let before = items(old);
         let now = items(new);
         let created =

@@ -51,7 +51,7 @@ impl Derive for NodeAddresses {
         new: Option<&Self>,
     ) {
         let [before, now] =
-            [old, new].map(|row| row.map(|row| row.addresses.as_slice()).unwrap_or_default());
+            [old, new].map(|row| row.map_or_default(|row| row.addresses.as_slice()));
         for address in before {
             remove_from(&mut derived.nodes_by_address, address, node);
         }
@@ -73,7 +73,7 @@ impl Derive for NamedAddresses {
         new: Option<&Self>,
     ) {
         let [before, now] =
-            [old, new].map(|row| row.map(|row| row.addresses.as_slice()).unwrap_or_default());
+            [old, new].map(|row| row.map_or_default(|row| row.addresses.as_slice()));
         for address in before {
             remove_from(&mut derived.users_by_address, address, user);
         }

@@ -102,7 +102,7 @@ impl Model {
             return Err(Rejection::OtherAgent { node });
         }
         if old.is_none_or(|row| row.machine != machine || row.boot != boot) {
-            let detached = old.map(|row| row.detached.clone()).unwrap_or_default();
+            let detached = old.map_or_default(|row| row.detached.clone());
             let row = AgentRow {
                 machine,
                 boot: boot.clone(),
@@ -308,11 +308,7 @@ impl Model {
             .into_iter()
             .filter(|family| pools.iter().any(|pool| self.family(pool) == *family))
         {
-            let waiting = row
-                .waiting
-                .clone()
-                .map(|(_, waiting)| waiting)
-                .unwrap_or_default();
+            let waiting = row.waiting.clone().map_or_default(|(_, waiting)| waiting);
             let address = self.current(&id, 0, family).ok_or(Rejection::Unreserved {
                 id: id.clone(),
                 ordinal: 0,
@@ -536,8 +532,7 @@ impl Model {
         let waiting = self.reservations[&id]
             .waiting
             .clone()
-            .map(|(_, waiting)| waiting)
-            .unwrap_or_default();
+            .map_or_default(|(_, waiting)| waiting);
         Err(Rejection::Unreserved {
             id,
             ordinal,

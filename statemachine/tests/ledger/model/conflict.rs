@@ -159,11 +159,7 @@ impl Model {
             return Ok(Outcome::default());
         }
 
-        let old = self
-            .named
-            .remove(user)
-            .map(|row| row.addresses)
-            .unwrap_or_default();
+        let old = self.named.remove(user).map_or_default(|row| row.addresses);
         if !addresses.is_empty() {
             self.named
                 .insert(user.clone(), NamedAddresses::new(addresses.clone()));
@@ -227,8 +223,7 @@ impl Model {
         let old = self
             .pool_exclusions
             .remove(&put.pool)
-            .map(|row| row.ranges)
-            .unwrap_or_default();
+            .map_or_default(|row| row.ranges);
         if !exclude.is_empty() {
             self.pool_exclusions.insert(
                 put.pool.clone(),
@@ -262,8 +257,7 @@ impl Model {
         let old = self
             .node_addresses
             .remove(&put.name)
-            .map(|row| row.addresses)
-            .unwrap_or_default();
+            .map_or_default(|row| row.addresses);
         if !addresses.is_empty() {
             self.node_addresses.insert(
                 put.name.clone(),
@@ -385,7 +379,7 @@ impl Model {
             None => !self.is_closed(address),
             Some(Holder::Pod { pod: holder, .. }) => holder.uid == pod.uid,
             Some(Holder::Ordinal { id, ordinal, .. }) => {
-                let fixed = self.spec(id).map(|spec| spec.fixed).unwrap_or_default();
+                let fixed = self.spec(id).map_or_default(|spec| spec.fixed);
                 self.all_bound_where(|bound| bound.pod.uid == pod.uid)
                     .contains(&(id.clone(), *ordinal))
                     && fixed

@@ -220,8 +220,7 @@ impl Model {
     fn rest(&self, name: &Name) -> Name {
         self.rests
             .get(name)
-            .map(|rest| rest.text.clone())
-            .unwrap_or_default()
+            .map_or_default(|rest| rest.text.clone())
     }
 
     /// The key that orders Egresses, from the creation timestamp or else the entry's time: R10.20.

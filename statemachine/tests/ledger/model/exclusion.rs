@@ -37,8 +37,7 @@ impl Model {
             let old = self
                 .exclusions
                 .remove(&node)
-                .map(|row| row.pools)
-                .unwrap_or_default();
+                .map_or_default(|row| row.pools);
             if !pools.is_empty() {
                 self.exclusions.insert(
                     node.clone(),

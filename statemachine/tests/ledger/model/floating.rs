@@ -182,7 +182,7 @@ impl Model {
     /// Pins an address of its ordinal to a Pod, without an event: R29.10.
     pub(super) fn pin_silently(&mut self, at: (StatefulSetId, u32), uid: &Name, address: IpAddr) {
         let old = self.running.remove(&at).filter(|row| row.uid == *uid);
-        let mut addresses = old.map(|row| row.addresses).unwrap_or_default();
+        let mut addresses = old.map_or_default(|row| row.addresses);
         addresses.retain(|other| Family::of(*other) != Family::of(address));
         addresses.push(address);
         addresses.sort_unstable();
@@ -239,7 +239,7 @@ impl Model {
         });
         let pinned = at.as_ref().and_then(|at| self.running.get(at));
         let mut requests = [
-            pinned.map(|row| row.addresses.clone()).unwrap_or_default(),
+            pinned.map_or_default(|row| row.addresses.clone()),
             float.addresses.clone(),
         ];
         if self.adopting() {

@@ -69,8 +69,7 @@ impl Model {
             let mut pods = self
                 .lost
                 .get(&address)
-                .map(|row| row.pods.clone())
-                .unwrap_or_default();
+                .map_or_default(|row| row.pods.clone());
             if pods.iter().any(|other| other.pod.uid == command.uid) {
                 continue;
             }

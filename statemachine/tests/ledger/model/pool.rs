@@ -382,8 +382,7 @@ impl Model {
     pub(super) fn retired_ranges(&self, id: &PoolId) -> Vec<Range> {
         self.retired
             .get(id)
-            .map(|row| row.ranges.clone())
-            .unwrap_or_default()
+            .map_or_default(|row| row.ranges.clone())
     }
 
     /// Changes the ranges of a retired row, makes it or removes it: R3.17, R3.27, R15.2.

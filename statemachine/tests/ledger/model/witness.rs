@@ -26,11 +26,7 @@ impl Model {
             return Err(malformed("sets"));
         }
         if self.witnesses.replace(put.clone()).as_ref() != Some(put) {
-            let current = put
-                .sets
-                .last()
-                .map(|set| set.members.clone())
-                .unwrap_or_default();
+            let current = put.sets.last().map_or_default(|set| set.members.clone());
             self.emit(Event::Witnesses {
                 nodes: current.into_iter().map(|member| member.node).collect(),
             });

@@ -400,8 +400,7 @@ impl Drop for Harness {
             for (at, replica) in self.group.replicas.iter_mut().enumerate() {
                 let output = replica
                     .as_mut()
-                    .map(|replica| replica.output().to_vec())
-                    .unwrap_or_default();
+                    .map_or_default(|replica| replica.output().to_vec());
                 eprintln!(
                     "replica {at} ends with:\n{}",
                     output[output.len().saturating_sub(40)..].join("\n")

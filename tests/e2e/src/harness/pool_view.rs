@@ -56,9 +56,7 @@ impl Harness {
         let caller = std::panic::Location::caller();
         async move {
             let as_wanted = |pool: Option<&Value>| {
-                let entries = pool
-                    .map(|pool| entries(pool, namespace, set))
-                    .unwrap_or_default();
+                let entries = pool.map_or_default(|pool| entries(pool, namespace, set));
                 entries
                     .into_iter()
                     .map(|(ordinal, address, _)| (ordinal, address))

@@ -233,10 +233,7 @@ impl Agent {
     pub fn log(&mut self) -> Vec<String> {
         [
             self.log.as_slice(),
-            self.process
-                .as_mut()
-                .map(Process::output)
-                .unwrap_or_default(),
+            self.process.as_mut().map_or_default(Process::output),
         ]
         .concat()
     }

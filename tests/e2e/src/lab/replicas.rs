@@ -161,8 +161,7 @@ impl Replicas {
             self.logs[at].as_slice(),
             self.group.replicas[at]
                 .as_mut()
-                .map(Process::output)
-                .unwrap_or_default(),
+                .map_or_default(Process::output),
         ]
         .concat()
     }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{SinkExt, StreamExt};
+use holdfast_api::tls::crypto_provider;
 use holdfast_e2e::harness::node;
 use holdfast_test_support::free_addresses;
 use parking_lot::Mutex;
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -94,7 +94,7 @@ fn tls() -> ServerConfig {
     let CertifiedKey { cert, signing_key } =
         generate_simple_self_signed(Vec::new()).expect("a certificate");
     let key = PrivateKeyDer::Pkcs8(signing_key.serialize_der().into());
-    let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
     let builder = builder
         .with_safe_default_protocol_versions()
         .expect("ring has them")

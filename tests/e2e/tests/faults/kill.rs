@@ -36,8 +36,7 @@ async fn nothing_is_lost_when_the_leader_is_killed() {
             group
                 .status(leader)
                 .await
-                .map(|status| status.term)
-                .unwrap_or_default(),
+                .map_or_default(|status| status.term),
         );
         group.kill(leader);
         let next = group.leader().await;
