@@ -12,8 +12,6 @@ updates:
       # Cargo.toml says why these are pinned.
       - dependency-name: bincode
       - dependency-name: sled
-      - dependency-name: openraft
-        versions: [">=0.10"]
 
   - package-ecosystem: github-actions
     directory: /

@@ -24,6 +24,7 @@
 //! | `snapshot` | snapshots and log compaction |
 //! | `log` | the vote and the entries on disk |
 //! | `storage` | the data directory, and free disk space |
+//! | `stored` | the layouts of votes, entries and memberships |
 //! | `time` | deadlines, the leader lease, timestamps |
 //! | `telemetry` | metrics and traces |
 
@@ -44,6 +45,7 @@ mod snapshot;
 pub mod state_machine;
 mod status;
 mod storage;
+mod stored;
 mod telemetry;
 mod time;
 #[doc(hidden)]

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 #[derive(Clone, Debug)]
 pub(crate) struct Lifecycle {
     stopping: Arc<AtomicBool>,
-    closed: Arc<AtomicBool>,
+    closed: watch::Sender<bool>,
     failure: watch::Sender<Option<String>>,
 }
 
@@ -23,7 +23,7 @@ impl Default for Lifecycle {
     fn default() -> Lifecycle {
         Lifecycle {
             stopping: Arc::default(),
-            closed: Arc::default(),
+            closed: watch::Sender::new(false),
             failure: watch::Sender::new(None),
         }
     }
@@ -40,11 +40,16 @@ impl Lifecycle {
 
     /// From now on the replica rejects peer RPCs.
     pub(crate) fn mark_closed(&self) {
-        self.closed.store(true, Ordering::Release);
+        self.closed.send_replace(true);
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::Acquire)
+        *self.closed.borrow()
+    }
+
+    pub(crate) async fn wait_until_closed(&self) {
+        // `self` keeps the channel open.
+        drop(self.closed.subscribe().wait_for(|closed| *closed).await);
     }
 
     /// Only the first error is kept: later ones are its consequences.

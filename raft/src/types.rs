@@ -2,14 +2,13 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use holdfast_statemachine::codec::{self, CodecError, Kind};
 use holdfast_statemachine::{Command, Millis, Outcome, Rejection, Revision};
 use serde::{Deserialize, Serialize};
 
+use crate::state_machine::StateMachine;
 use crate::telemetry::Traces;
 
 /// A replica's id. It is random and kept in the data directory, and it is never used again after
@@ -34,23 +33,28 @@ openraft::declare_raft_types!(
         R = Reply,
         NodeId = NodeId,
         Node = Member,
-        Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = SnapshotFile,
+        LeaderId = LeaderId,
 );
 
-pub(crate) type Raft = openraft::Raft<TypeConfig>;
-pub(crate) type Entry = openraft::Entry<TypeConfig>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+/// A term and a candidate. Two candidates of one term are ordered by their IDs.
+pub type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
+/// An entry of the log.
+pub type Entry = openraft::Entry<LeaderId, Payload>;
+/// What an entry holds.
+pub type Payload = openraft::EntryPayload<Proposal, Membership>;
 /// The id of an entry: its term, its leader, its index.
-pub(crate) type LogId = openraft::LogId<NodeId>;
+pub type LogId = openraft::LogId<LeaderId>;
 /// The vote that a replica has given in its current term.
-pub(crate) type Vote = openraft::Vote<NodeId>;
+pub type Vote = openraft::Vote<LeaderId>;
+/// The voters and the other members.
+pub type Membership = openraft::Membership<NodeId, Member>;
 /// A membership, with the id of the entry that holds it.
-pub(crate) type StoredMembership = openraft::StoredMembership<NodeId, Member>;
-/// The last entry in a snapshot, the membership there, and the snapshot's id.
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<NodeId, Member>;
-pub(crate) type Membership = openraft::Membership<NodeId, Member>;
-/// An error of the log or of the state machine. openraft stops permanently when it gets one.
-pub(crate) type StorageError = openraft::StorageError<NodeId>;
+pub type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+/// The last entry in a snapshot, and the membership there.
+pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
+/// A snapshot's file and what it holds.
+pub type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotFile>;
 
 /// A member's name and address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,22 +74,23 @@ pub struct SnapshotFile {
 
 /// The commands of one entry. The leader encodes them once: the same bytes go to the log and to the
 /// peers, and they are decoded when the entry is applied.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(from = "Vec<u8>", into = "Vec<u8>")]
+#[derive(Clone, Debug)]
 pub struct Proposal {
     pub(crate) bytes: Bytes,
-    /// Set when the entry is given to the log; from then on it may be committed. Only the replica
-    /// that proposed the entry has this flag.
-    pub(crate) logged: Option<Arc<AtomicBool>>,
     /// The traces of the requests in this entry. Only the proposing replica has them.
     pub(crate) traces: Traces,
+}
+
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.bytes.len())
+    }
 }
 
 impl From<Bytes> for Proposal {
     fn from(bytes: Bytes) -> Proposal {
         Proposal {
             bytes,
-            logged: None,
             traces: Traces::default(),
         }
     }
@@ -127,7 +132,7 @@ impl Proposal {
 }
 
 /// The result of applying an entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reply {
     /// One for each command, in order.
     pub outcomes: Vec<Result<Outcome, Rejection>>,

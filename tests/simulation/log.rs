@@ -5,9 +5,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use holdfast_raft::log::LogStore;
-use holdfast_raft::types::{Proposal, TypeConfig};
+use holdfast_raft::types::{Entry, LeaderId, LogId, Proposal, Vote};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
-use openraft::{CommittedLeaderId, Entry, EntryPayload, LogId, RaftLogReader, Vote};
+use openraft::{EntryPayload, RaftLogReader};
 
 use crate::dice::Dice;
 use crate::disk::{Death, Steps, Trouble};
@@ -22,11 +22,11 @@ struct Acknowledged {
     purged: u64,
 }
 
-fn entry(term: u64, index: u64) -> Entry<TypeConfig> {
+fn entry(term: u64, index: u64) -> Entry {
     let text = format!("entry {index} of term {term} ").repeat(20);
     let payload = EntryPayload::Normal(Proposal::from(Bytes::from(text)));
     Entry {
-        log_id: LogId::new(CommittedLeaderId::new(term, 1), index),
+        log_id: LogId::new(LeaderId { term, node_id: 1 }, index),
         payload,
     }
 }
@@ -71,7 +71,7 @@ async fn call(
             let mut next = acknowledged.entries.len() as u64;
             if conflicts == 2 && next > acknowledged.purged + 2 {
                 next -= 1;
-                log.truncate(entry(0, next).log_id)
+                log.truncate_after(Some(entry(0, next - 1).log_id))
                     .await
                     .expect("the write succeeds");
             }
@@ -207,7 +207,13 @@ fn a_log_file_is_removed_once_its_purge_is_on_disk() {
     let large = |index| {
         let payload = EntryPayload::Normal(Proposal::from(Bytes::from(vec![7; 1 << 20])));
         Entry {
-            log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
+            log_id: LogId::new(
+                LeaderId {
+                    term: 1,
+                    node_id: 1,
+                },
+                index,
+            ),
             payload,
         }
     };

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use holdfast_statemachine::store::StoreError;
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, RaftError};
 use tokio::task::JoinError;
 use tonic::Status;
 
 use crate::error::ProposeError;
-use crate::types::{Member, NodeId};
+use crate::types::TypeConfig;
 
 /// Why the members' rows were not compared, or one member's rows were not read.
 #[derive(Debug, thiserror::Error)]
@@ -20,7 +20,7 @@ pub(crate) enum CompareError {
     #[error(transparent)]
     Watermark(ProposeError),
     #[error(transparent)]
-    MarkNotWritten(Box<RaftError<NodeId, ClientWriteError<NodeId, Member>>>),
+    MarkNotWritten(Box<RaftError<TypeConfig, ClientWriteError<TypeConfig>>>),
     #[error("the replica no longer has its rows as of entry {index}")]
     MarkExpired { index: u64 },
     #[error(transparent)]

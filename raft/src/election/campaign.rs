@@ -1,23 +1,23 @@
 //! One attempt to be elected, which lasts as long as the disks need.
 //!
-//! openraft 0.9.25 drops the answer to a vote request after the minimum election timeout
-//! (`RaftCore::spawn_parallel_vote_requests`), which a slow sync exceeds. But a voter repeats a vote
-//! without a sync. So a candidate first *canvasses*: it sends the request that openraft is going to
-//! send, and waits until a quorum has synced its votes. Only openraft counts votes for the election.
+//! openraft requests votes only after it has synced its own (`Engine::elect`). On slow disks the
+//! other voters would time out meanwhile, and their campaigns would collide with this one. But a
+//! voter repeats a vote without a sync. So a candidate first *canvasses*: it sends the request that
+//! openraft is going to send, and waits until a quorum has synced its votes. Only openraft counts
+//! votes for the election.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures::stream::{self, BoxStream, SelectAll, StreamExt};
 use openraft::raft::{VoteRequest, VoteResponse};
-use openraft::{LeaderId, ServerState};
 
 use super::voter::Voter;
 use crate::config::Timings;
 use crate::log::LogStore;
 use crate::network::members::Members;
 use crate::network::{Peers, wire};
-use crate::types::{NodeId, Vote};
+use crate::types::{LeaderId, NodeId, TypeConfig, Vote};
 
 /// The longest canvass, in minimum election timeouts. The next one asks for the same ballot, so a
 /// later sync is not wasted.
@@ -32,7 +32,7 @@ pub(super) enum Mandate {
     /// A quorum has granted its pre-vote, and no leader has made contact after this time.
     Silence(Option<Instant>),
     /// This leader has given up its lease, and has chosen it.
-    Handover(LeaderId<NodeId>),
+    Handover(LeaderId),
 }
 
 pub(super) struct Campaign<'a> {
@@ -47,7 +47,7 @@ pub(super) struct Campaign<'a> {
 }
 
 /// Each voter's answers, for as long as this is polled. `None` is a call that has failed.
-type Answers<'a> = SelectAll<BoxStream<'a, (NodeId, Option<VoteResponse<NodeId>>)>>;
+type Answers<'a> = SelectAll<BoxStream<'a, (NodeId, Option<VoteResponse<TypeConfig>>)>>;
 
 #[derive(Debug)]
 enum Canvass {
@@ -99,9 +99,9 @@ impl Campaign<'_> {
     }
 
     /// Returns this replica's present vote, and the request of its next election.
-    async fn announce(&self) -> Option<(Vote, VoteRequest<NodeId>)> {
-        let _appending = self.voter.appending.lock().await;
-        let previous = self.read_synced_vote().await?;
+    async fn announce(&self) -> Option<(Vote, VoteRequest<TypeConfig>)> {
+        let _appending = self.voter.appending.write().await;
+        let previous = self.voter.read_synced_vote().await?;
         if !self.try_leave_leader(previous) {
             return None;
         }
@@ -136,7 +136,7 @@ impl Campaign<'_> {
 
     /// Asks each voter again half a heartbeat after its answer. One that has refused may have become
     /// free to vote, and one that repeats its vote does not campaign meanwhile.
-    fn keep_asking<'a>(&'a self, request: &'a VoteRequest<NodeId>) -> Answers<'a> {
+    fn keep_asking<'a>(&'a self, request: &'a VoteRequest<TypeConfig>) -> Answers<'a> {
         let mut others: BTreeSet<NodeId> = self.voter_sets.iter().flatten().copied().collect();
         others.remove(&self.node);
 
@@ -155,8 +155,8 @@ impl Campaign<'_> {
     async fn request_vote(
         &self,
         node: NodeId,
-        request: &VoteRequest<NodeId>,
-    ) -> Option<VoteResponse<NodeId>> {
+        request: &VoteRequest<TypeConfig>,
+    ) -> Option<VoteResponse<TypeConfig>> {
         let mut client = self
             .peers
             .message_client(&self.members.get(node)?.address)
@@ -191,34 +191,22 @@ impl Campaign<'_> {
     async fn run_election(&self, previous: Vote, ballot: Vote) {
         // This replica must not respond to a leader or a candidate between the last check and the
         // election.
-        let appending = self.voter.appending.lock().await;
-        if self.read_synced_vote().await != Some(previous) || !self.try_leave_leader(previous) {
+        let appending = self.voter.appending.write().await;
+        if self.voter.read_synced_vote().await != Some(previous) || !self.try_leave_leader(previous)
+        {
             return;
         }
         // This fails only after openraft has stopped, which `Leadership::track_term` reports.
-        drop(self.voter.raft.trigger().elect().await);
+        drop(self.voter.raft.trigger().elect(false).await);
         drop(appending);
 
-        // openraft's timeout begins after the sync of its own vote.
-        self.read_synced_vote().await;
-        let mut server = self.voter.raft.server_metrics();
-        let decided =
-            server.wait_for(|server| server.state == ServerState::Leader || server.vote > ballot);
+        // The requests are sent after the sync of its own vote. A vote that has won is higher, too.
+        self.voter.read_synced_vote().await;
+        let mut standing = self.voter.leadership.subscribe_to_standing();
+        let decided = standing.wait_for(|standing| standing.vote > ballot);
         drop(
             tokio::time::timeout(self.timings.election_min + self.timings.heartbeat, decided).await,
         );
-
-        // A winner syncs its first entry before it reports anything.
-        self.read_synced_vote().await;
-    }
-
-    /// openraft answers after the syncs that it has begun.
-    async fn read_synced_vote(&self) -> Option<Vote> {
-        self.voter
-            .raft
-            .with_raft_state(|state| *state.vote_ref())
-            .await
-            .ok()
     }
 }
 

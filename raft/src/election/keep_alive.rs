@@ -1,8 +1,8 @@
 //! Heartbeats that wait for no disk.
 //!
-//! openraft 0.9.25 sends a member nothing while the leader syncs its log, and nothing else while
-//! that member syncs entries or receives a snapshot (`ReplicationHandler::send_to_target`). Slow
-//! disks would then end one lease after another, even if all replicas had them.
+//! openraft has one heartbeat in flight to each member, which renews the lease too rarely over a slow
+//! link. It also sends and answers none while its log syncs a vote or begins a file, and a follower
+//! of 0.7.0 answers none while it syncs entries. Slow disks would then end one lease after another.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +46,6 @@ fn send_overdue(
     vote: Vote,
     unanswered: &mut BTreeMap<NodeId, JoinSet<()>>,
 ) -> Duration {
-    // openraft 0.9.25 checks its timers every one and a half heartbeats (`Raft::new`).
     let overdue_after = (network.heartbeat * 2).min(network.lease_time / 2);
     let mut next_due = overdue_after;
 

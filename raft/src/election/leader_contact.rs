@@ -31,8 +31,6 @@ struct ContactState {
     last_contact: Option<Instant>,
     /// The leader of that append, unless this replica may have voted or campaigned since.
     followed: Option<Vote>,
-    /// When it last acknowledged a keep-alive, which openraft does not know of.
-    last_keep_alive: Option<Instant>,
     leader_time: Option<LeaderTime>,
     /// Every write that was acknowledged before this time is known to be applied locally.
     fresh_as_of: Option<Instant>,
@@ -78,7 +76,7 @@ impl LeaderContact {
     /// Records an append that openraft has accepted. The caller holds the lock on appends.
     pub(crate) fn record_contact(&self, leader: Vote, now: Instant) {
         let mut known = self.known.lock();
-        known.last_contact = Some(now);
+        known.last_contact = known.last_contact.max(Some(now));
         known.followed = Some(leader);
     }
 
@@ -88,19 +86,19 @@ impl LeaderContact {
         let is_followed = known.followed == Some(leader);
         if is_followed {
             known.last_contact = known.last_contact.max(Some(now));
-            known.last_keep_alive = known.last_contact;
         }
         is_followed
     }
 
     /// Stops acknowledging keep-alives, so that this replica may vote or campaign. Returns `false`
-    /// instead if it has acknowledged one within `lease_time`. The caller holds the lock on appends
-    /// until openraft has its request.
+    /// instead if it has acknowledged its leader within `lease_time`. The caller holds the lock on
+    /// appends until openraft has its request.
     pub(crate) fn try_stop_following(&self, lease_time: Duration) -> bool {
         let mut known = self.known.lock();
-        let is_free = known
-            .last_keep_alive
-            .is_none_or(|at| at.elapsed() >= lease_time);
+        let is_free = known.followed.is_none()
+            || known
+                .last_contact
+                .is_none_or(|at| at.elapsed() >= lease_time);
         if is_free {
             known.followed = None;
         }

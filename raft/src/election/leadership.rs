@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use holdfast_statemachine::rules::FLOOR;
-use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::lifecycle::Lifecycle;
+use super::standing::Standing;
 use crate::storage::applied::Applied;
 use crate::time::leader_lease::LeaderLease;
 use crate::types::{Raft, Vote};
@@ -27,6 +27,7 @@ const FIRST_LEASE_FACTOR: u32 = 5;
 /// and changes the members.
 pub(crate) struct Leadership {
     raft: Raft,
+    standing: watch::Receiver<Standing>,
     lease: Arc<LeaderLease>,
     /// How long a renewed lease lasts: the minimum election timeout.
     lease_time: Duration,
@@ -46,6 +47,7 @@ pub(crate) struct Leadership {
 impl Leadership {
     pub(crate) fn new(
         raft: Raft,
+        standing: watch::Receiver<Standing>,
         lease: Arc<LeaderLease>,
         (lease_time, step_down_timeout): (Duration, Duration),
         [term, serving_term]: [watch::Sender<Option<u64>>; 2],
@@ -53,6 +55,7 @@ impl Leadership {
     ) -> Leadership {
         Leadership {
             raft,
+            standing,
             lease,
             lease_time,
             step_down_timeout,
@@ -128,7 +131,7 @@ impl Leadership {
     /// When the lease for a term was last renewed; see [`LeaderLease::renewed_at`].
     pub(crate) fn lease_renewed_at(&self, term: u64) -> Option<Instant> {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         self.lease
             .renewed_at(metrics.id, term, membership, Instant::now())
@@ -141,21 +144,22 @@ impl Leadership {
 
     /// The vote by which this replica is elected, unless it has resigned. It may lack the lease.
     pub(crate) fn find_own_vote(&self) -> Option<Vote> {
-        let server = self.raft.server_metrics();
-        let server = server.borrow();
-        let is_elected = server.state == ServerState::Leader
-            && !self.lease.is_given_up(server.vote.leader_id.term);
-        is_elected.then_some(server.vote)
+        let vote = self.standing.borrow().find_winning_vote();
+        vote.filter(|vote| !self.lease.is_given_up(vote.leader_id.term))
+    }
+
+    pub(crate) fn subscribe_to_standing(&self) -> watch::Receiver<Standing> {
+        self.standing.clone()
     }
 
     /// Waits until [`Leadership::find_own_vote`] finds one. Returns `None` if openraft stops first.
     pub(crate) async fn wait_for_own_vote(&self) -> Option<Vote> {
-        let mut server = self.raft.server_metrics();
+        let mut standing = self.subscribe_to_standing();
         loop {
             if let Some(vote) = self.find_own_vote() {
                 return Some(vote);
             }
-            server.changed().await.ok()?;
+            standing.changed().await.ok()?;
         }
     }
 
@@ -183,21 +187,17 @@ impl Leadership {
         is_first.then(|| LeadershipTransferGuard(self))
     }
 
-    /// Keeps [`Leadership::term`] up to date, and reports a fatal error if openraft stops. This
-    /// wakes when the leader changes and when the lease may have expired, but not at every entry.
-    pub(crate) async fn track_term(self: Arc<Self>, heartbeat: Duration, lifecycle: Lifecycle) {
+    /// Keeps [`Leadership::term`] up to date until openraft stops. This wakes when the leader
+    /// changes and when the lease may have expired, but not at every entry.
+    pub(crate) async fn track_term(self: Arc<Self>, heartbeat: Duration) {
         let mut applied = self.applied.clone();
-        let mut server = self.raft.server_metrics();
+        let mut standing = self.subscribe_to_standing();
         // The start of the period in which this replica is elected, has no lease, and still reaches
         // some follower.
         let mut blocking_since: Option<Instant> = None;
         loop {
-            // openraft's leader id is the term and the replica.
-            let elected = {
-                let server = server.borrow_and_update();
-                (server.state == ServerState::Leader)
-                    .then_some((server.vote.leader_id.term, server.id))
-            };
+            let elected = standing.borrow_and_update().find_winning_vote();
+            let elected = elected.map(|vote| (vote.leader_id.term, vote.leader_id.node_id));
 
             // Only after an entry of its own term does the ledger have everything that was
             // committed before.
@@ -243,22 +243,13 @@ impl Leadership {
 
             let waits_for_entry = elected.is_some() && (term.is_none() || is_below_floor);
             let changed = tokio::select! {
-                changed = server.changed() => changed,
+                changed = standing.changed() => changed,
                 Ok(()) = applied.changed(), if waits_for_entry => Ok(()),
                 () = sleep_until(next_check) => Ok(()),
             };
             if changed.is_err() {
-                break;
+                return;
             }
-        }
-
-        if !lifecycle.is_stopping() {
-            let state = self.raft.metrics().borrow().running_state.clone();
-            lifecycle.report_fatal(
-                &state
-                    .err()
-                    .map_or_else(|| "Raft exited".to_owned(), |fatal| fatal.to_string()),
-            );
         }
     }
 

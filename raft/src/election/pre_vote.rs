@@ -1,8 +1,9 @@
 //! Pre-vote: a replica starts an election only if a quorum would vote for it.
 //!
-//! openraft 0.9.25 has no pre-vote. A partitioned replica raises its term at every election, and
-//! deposes a healthy leader when it reconnects (`Engine::elect`). So `Config::enable_elect`
-//! disables openraft's election timer, and this module triggers elections.
+//! Otherwise a partitioned replica would raise its term at every election, and depose a healthy
+//! leader when it reconnects. openraft's own pre-vote knows neither keep-alives nor fitness, and
+//! waits for the voter's disk. So `Config::enable_elect` disables its election timer, and this
+//! module triggers elections.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,12 +11,14 @@ use std::time::{Duration, Instant};
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_api::raft::v1 as pb;
-use openraft::{LeaderId, ServerState};
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
 use super::campaign::{Campaign, Mandate, is_quorum};
 use super::leader_contact::LeaderContact;
 use super::leadership::Leadership;
+use super::standing::Standing;
 use super::voter::{HAS_LEADER_REASON, IS_LEADER_REASON, Voter};
 use crate::config::Timings;
 use crate::fitness::FitnessMonitor;
@@ -23,7 +26,7 @@ use crate::lifecycle::Lifecycle;
 use crate::log::LogStore;
 use crate::network::members::Members;
 use crate::network::{Peers, wire};
-use crate::types::{LogId, Member, NodeId, Raft};
+use crate::types::{LeaderId, LogId, Member, NodeId, Raft};
 
 /// Why a replica refuses its vote when it has just started; see [`PreVote::has_just_started`].
 pub(crate) const JUST_STARTED_REASON: &str =
@@ -42,7 +45,7 @@ pub(crate) struct PreVote {
     pub(crate) voter: Voter,
     pub(crate) log: LogStore,
     /// The last leader that has chosen this replica as its successor.
-    pub(crate) handover: watch::Sender<LeaderId<NodeId>>,
+    pub(crate) handover: watch::Sender<LeaderId>,
     pub(crate) peers: Peers,
     pub(crate) fitness: Arc<FitnessMonitor>,
     pub(crate) lifecycle: Lifecycle,
@@ -56,7 +59,7 @@ impl PreVote {
     /// Starts an election whenever no leader has been in contact for a random time between the
     /// minimum and the maximum election timeout, and a quorum grants the pre-vote.
     pub(crate) async fn run_election_timer(self: Arc<Self>) {
-        let mut server = self.raft.server_metrics();
+        let mut standing = self.leadership.subscribe_to_standing();
         let mut handover = self.handover.subscribe();
         // The start of the current period without leader contact, and its timeout.
         let mut silent_since = Instant::now();
@@ -64,21 +67,17 @@ impl PreVote {
         let mut timeout = self.timings.election_min + self.timings.heartbeat;
         let mut not_before = silent_since;
         loop {
-            // Both are from one reading. openraft 0.9.25 publishes its other metrics later
-            // (`RaftCore::report_metrics`), and a change that was marked as seen would wake nobody.
-            let (state, leader, voter_sets) = {
-                let server = server.borrow_and_update();
-                let voter_sets = server
-                    .membership_config
-                    .membership()
-                    .get_joint_config()
-                    .clone();
-                (server.state, server.vote.leader_id.node_id, voter_sets)
-            };
+            let Standing {
+                state,
+                vote,
+                voter_sets,
+                ..
+            } = standing.borrow_and_update().clone();
+            let leader = vote.leader_id.node_id;
 
             let may_campaign = state != ServerState::Leader && state != ServerState::Shutdown;
             if !may_campaign || !voter_sets.iter().any(|voters| voters.contains(&self.node)) {
-                if server.changed().await.is_err() {
+                if standing.changed().await.is_err() {
                     return;
                 }
                 silent_since = Instant::now();
@@ -99,7 +98,7 @@ impl PreVote {
             }
 
             let due = if is_only_voter {
-                silent_since
+                not_before
             } else {
                 (silent_since + timeout).max(not_before)
             };
@@ -107,7 +106,7 @@ impl PreVote {
                 let campaigns = if is_only_voter {
                     self.start_election().await;
                     // Another election would discard this one, so this waits for its sync.
-                    drop(self.raft.with_raft_state(|_| ()).await);
+                    self.voter.read_synced_vote().await;
                     true
                 } else {
                     let yields =
@@ -128,7 +127,7 @@ impl PreVote {
             let until = due.max(not_before);
             tokio::select! {
                 () = tokio::time::sleep_until(until.into()) => {}
-                changed = server.changed() => if changed.is_err() { return },
+                changed = standing.changed() => if changed.is_err() { return },
                 Ok(()) = handover.changed() => {
                     let resigned = *handover.borrow();
                     self.campaign(Mandate::Handover(resigned), &self.members.voter_sets()).await;
@@ -188,7 +187,7 @@ impl PreVote {
 
     async fn start_election(&self) {
         // This fails only after openraft has stopped, which `Leadership::track_term` reports.
-        drop(self.raft.trigger().elect().await);
+        drop(self.raft.trigger().elect(false).await);
     }
 
     async fn collect_pre_votes(
@@ -196,7 +195,7 @@ impl PreVote {
         voter_sets: &[BTreeSet<NodeId>],
         vitals: Option<pb::Vitals>,
     ) -> bool {
-        let last_log = self.raft.data_metrics().borrow().last_log;
+        let last_log = self.raft.data_metrics().borrow_watched().last_log;
         let mut others = self.members.all();
         others.retain(|(node, ..)| {
             *node != self.node && voter_sets.iter().any(|voters| voters.contains(node))
@@ -271,7 +270,7 @@ impl PreVote {
         }
 
         // A candidate with an older log may lack committed entries.
-        let own_log = self.raft.data_metrics().borrow().last_log;
+        let own_log = self.raft.data_metrics().borrow_watched().last_log;
         if last_log < own_log {
             return Some("its log is more up to date");
         }
@@ -286,9 +285,7 @@ impl PreVote {
     /// Whether a leader lease that this replica acknowledged before it restarted may still be
     /// valid.
     ///
-    /// openraft 0.9.25 honours the lease while the vote for the leader is committed
-    /// (`Engine::handle_vote_req`). After a restart it does not, because `LogStore::read_vote`
-    /// returns no vote as committed. So this replica rejects every vote until the lease must have
+    /// The time of that contact is lost, so this replica rejects every vote until the lease must have
     /// expired. A replica that transfers leadership has been elected since, so the earlier lease is
     /// over.
     pub(crate) fn has_just_started(&self) -> bool {

@@ -24,7 +24,10 @@ pub(crate) async fn probe_apply(
         tokio::time::sleep(fitness.unit / 2).await;
 
         let _applying = fitness.operations.begin(Operation::Apply);
-        let Ok(committed) = raft.with_raft_state(|state| state.committed).await else {
+        let Ok(committed) = raft
+            .with_raft_state(|state| state.local_committed().copied())
+            .await
+        else {
             return;
         };
         if applied

@@ -8,7 +8,7 @@ use tonic::Status;
 
 use super::leader_contact::LeaderContact;
 use super::leadership::Leadership;
-use crate::types::{NodeId, Raft};
+use crate::types::{Raft, TypeConfig, Vote};
 
 pub(super) const HAS_LEADER_REASON: &str = "it is in contact with a leader";
 pub(super) const IS_LEADER_REASON: &str = "it is the leader and has a quorum";
@@ -17,21 +17,21 @@ pub(crate) struct Voter {
     pub(crate) raft: Raft,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) contact: Arc<LeaderContact>,
-    /// Held while openraft handles an append or a vote.
-    pub(crate) appending: Arc<tokio::sync::Mutex<()>>,
+    /// Shared while openraft handles an append, and exclusive while it handles a vote.
+    pub(crate) appending: Arc<tokio::sync::RwLock<()>>,
     /// When this replica last granted or repeated its vote for another.
     pub(crate) voted: parking_lot::Mutex<Option<Instant>>,
     /// The request of this replica's own campaign, while that lasts.
-    pub(crate) own_request: parking_lot::Mutex<Option<VoteRequest<NodeId>>>,
+    pub(crate) own_request: parking_lot::Mutex<Option<VoteRequest<TypeConfig>>>,
     pub(crate) election_min: Duration,
 }
 
 impl Voter {
     pub(crate) async fn handle_vote_request(
         &self,
-        request: VoteRequest<NodeId>,
-    ) -> Result<VoteResponse<NodeId>, Status> {
-        let _appending = self.appending.lock().await;
+        mut request: VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>, Status> {
+        let _appending = self.appending.write().await;
         // A campaign may outlast the silence that has started it.
         if self.leadership.term().is_some() {
             return Err(Status::unavailable(IS_LEADER_REASON));
@@ -46,6 +46,8 @@ impl Voter {
             return Err(Status::unavailable(HAS_LEADER_REASON));
         }
 
+        // The checks above decide on the lease. With its leader's consent, openraft ignores its own.
+        request.leadership_transfer_from = self.read_synced_vote().await;
         let response = self.raft.vote(request).await;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
         if response.vote_granted {
@@ -55,6 +57,12 @@ impl Voter {
         Ok(response)
     }
 
+    /// openraft answers after the sync of its vote. `None` if it has stopped.
+    pub(super) async fn read_synced_vote(&self) -> Option<Vote> {
+        let vote = self.raft.with_raft_state(|state| *state.vote_ref());
+        vote.await.ok()
+    }
+
     /// Whether a campaign could depose a winner whose first append has not arrived yet.
     pub(super) fn has_just_voted(&self) -> bool {
         self.voted
@@ -62,7 +70,7 @@ impl Voter {
             .is_some_and(|at| at.elapsed() < self.election_min / 2)
     }
 
-    fn outranks(&self, other: &VoteRequest<NodeId>) -> bool {
+    fn outranks(&self, other: &VoteRequest<TypeConfig>) -> bool {
         let own = self.own_request.lock();
         own.as_ref()
             .is_some_and(|own| own.vote > other.vote && own.last_log_id >= other.last_log_id)

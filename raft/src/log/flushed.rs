@@ -5,13 +5,11 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 use holdfast_statemachine::store::OperationGuard;
-use openraft::storage::LogFlushed;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::oneshot;
 
 use super::sync_times::SyncTimes;
 use super::unsynced::PendingSync;
-use crate::types::TypeConfig;
 
 /// The callback by which raft-log reports that records are on disk, or that the write failed.
 ///
@@ -21,9 +19,7 @@ use crate::types::TypeConfig;
 pub enum FlushCallback {
     /// Notifies openraft of appended entries. The histogram records the time since the append
     /// began.
-    Entries(LogFlushed<TypeConfig>, Instant, Histogram),
-    /// Completes the sync of a leader's own proposals. The histogram is as above.
-    Proposals(PendingSync, Instant, Histogram),
+    Entries(PendingSync, Instant, Histogram),
     /// Ends the timing of the sync, and then runs the other callback.
     Timed(OperationGuard, Instant, SyncTimes, Box<FlushCallback>),
     /// Wakes a task.
@@ -35,11 +31,7 @@ pub enum FlushCallback {
 impl raft_log::Callback for FlushCallback {
     fn send(self, result: io::Result<()>) {
         match self {
-            FlushCallback::Entries(callback, began, seconds) => {
-                seconds.observe(began.elapsed().as_secs_f64());
-                callback.log_io_completed(result);
-            }
-            FlushCallback::Proposals(syncing, began, seconds) => {
+            FlushCallback::Entries(mut syncing, began, seconds) => {
                 seconds.observe(began.elapsed().as_secs_f64());
                 syncing.complete(result);
             }

@@ -5,7 +5,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `unsynced` | the entries that a leader replicates while it syncs them |
+//! | `unsynced` | the entries that are not on disk yet |
 //! | `sync_times` | how long syncs take |
 //! | `flushed` | the callback for synced records |
 //! | `record` | how votes and entries are encoded |
@@ -25,4 +25,3 @@ pub(crate) use record::{RecordKind, RecordPayload};
 pub use segment::Segment;
 pub use store::LogStore;
 pub(crate) use sync_times::SyncTimes;
-pub(crate) use unsynced::Unsynced;

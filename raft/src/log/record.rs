@@ -10,11 +10,12 @@ use std::io;
 
 use bytes::Bytes;
 use holdfast_statemachine::codec::{self, Kind};
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
 use raft_log::codeq::{Decode, Encode};
 
 use super::flushed::FlushCallback;
-use crate::types::{Entry, LogId, Membership, Proposal, TypeConfig, Vote};
+use crate::stored::Stored;
+use crate::types::{Entry, LogId, Membership, Payload, Proposal, Vote};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogTypes;
@@ -41,11 +42,7 @@ pub(crate) struct RecordId(pub(crate) LogId);
 
 impl Encode for RecordId {
     fn encode<W: io::Write>(&self, mut w: W) -> io::Result<usize> {
-        for word in [
-            self.0.leader_id.term,
-            self.0.leader_id.node_id,
-            self.0.index,
-        ] {
+        for word in <[u64; 3]>::from(self.0.to_layout()) {
             w.write_all(&word.to_be_bytes())?;
         }
         Ok(24)
@@ -60,13 +57,7 @@ impl Decode for RecordId {
             io::Result::Ok(u64::from_be_bytes(bytes))
         };
 
-        let term = word()?;
-        let node = word()?;
-        let index = word()?;
-        Ok(RecordId(LogId::new(
-            CommittedLeaderId::new(term, node),
-            index,
-        )))
+        Ok(RecordId(LogId::from_layout((word()?, word()?, word()?))))
     }
 }
 
@@ -84,14 +75,17 @@ impl Encode for RecordVote {
     fn encode<W: io::Write>(&self, w: W) -> io::Result<usize> {
         write_block(
             w,
-            &codec::encode(Kind::LogVote, &self.0).map_err(invalid_data_error)?,
+            &self
+                .0
+                .encode_as(Kind::LogVote)
+                .map_err(invalid_data_error)?,
         )
     }
 }
 
 impl Decode for RecordVote {
     fn decode<R: io::Read>(r: R) -> io::Result<Self> {
-        codec::decode(Kind::LogVote, &read_block(r)?)
+        Vote::decode_as(Kind::LogVote, &read_block(r)?)
             .map(RecordVote)
             .map_err(invalid_data_error)
     }
@@ -159,7 +153,7 @@ impl RecordPayload {
     }
 
     /// Encodes an entry. The log and the peers get the same bytes.
-    pub(crate) fn encode_entry(payload: EntryPayload<TypeConfig>) -> io::Result<RecordPayload> {
+    pub(crate) fn encode_entry(payload: Payload) -> io::Result<RecordPayload> {
         Ok(match payload {
             EntryPayload::Blank => RecordPayload {
                 kind: RecordKind::Blank,
@@ -170,8 +164,9 @@ impl RecordPayload {
                 bytes: proposal.bytes,
             },
             EntryPayload::Membership(membership) => {
-                let bytes =
-                    codec::encode(Kind::LogEntry, &membership).map_err(invalid_data_error)?;
+                let bytes = membership
+                    .encode_as(Kind::LogEntry)
+                    .map_err(invalid_data_error)?;
                 RecordPayload {
                     kind: RecordKind::Membership,
                     bytes: bytes.into(),
@@ -185,8 +180,8 @@ impl RecordPayload {
             RecordKind::Blank => EntryPayload::Blank,
             RecordKind::Proposal => EntryPayload::Normal(Proposal::from(self.bytes)),
             RecordKind::Membership => {
-                let membership: Membership =
-                    codec::decode(Kind::LogEntry, &self.bytes).map_err(invalid_data_error)?;
+                let membership = Membership::decode_as(Kind::LogEntry, &self.bytes)
+                    .map_err(invalid_data_error)?;
                 EntryPayload::Membership(membership)
             }
         };

@@ -1,9 +1,10 @@
 //! Log segments: committed entries in the archive's format.
 
-use holdfast_statemachine::codec::{self, Kind};
+use holdfast_statemachine::codec::Kind;
 
 use super::store::LogStore;
 use crate::error::Error;
+use crate::stored::Stored;
 use crate::types::Entry;
 
 /// A run of consecutive committed entries.
@@ -28,7 +29,8 @@ impl Segment {
         {
             return Ok(None);
         }
-        let bytes = codec::encode(Kind::LogSegment, &entries)
+        let bytes = entries
+            .encode_as(Kind::LogSegment)
             .map_err(|error| Error::undecodable_entry(first, error))?;
         Ok(Some(Segment {
             first,
@@ -38,7 +40,7 @@ impl Segment {
     }
 
     pub(crate) fn entries(&self) -> Result<Vec<Entry>, Error> {
-        codec::decode(Kind::LogSegment, &self.bytes)
+        Vec::decode_as(Kind::LogSegment, &self.bytes)
             .map_err(|error| Error::undecodable_entry(self.first, error))
     }
 }

@@ -1,23 +1,18 @@
-//! openraft's log storage. Nothing is acknowledged before it is synced, except a leader's own
-//! proposals: see [`Unsynced`].
-
-#![allow(
-    clippy::result_large_err,
-    reason = "openraft's errors are returned as it wants them"
-)]
+//! openraft's log storage. No entry is acknowledged before it is synced.
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
+use futures::stream::{self, Stream};
 use holdfast_statemachine::rules;
 use holdfast_statemachine::store::{Operation, Operations};
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader, StorageIOError};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{EntryPayload, LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
 use raft_log::RaftLog;
 use raft_log::api::raft_log_writer::RaftLogWriter;
 use tokio::sync::oneshot;
@@ -32,7 +27,7 @@ use crate::error::Error;
 use crate::storage::data_dir::replace_file;
 use crate::storage::delays::DiskDelays;
 use crate::telemetry::Telemetry;
-use crate::types::{Entry, LogId, Proposal, StorageError, TypeConfig, Vote};
+use crate::types::{Entry, LogId, NodeId, TypeConfig, Vote};
 
 /// The size of a log file. Purged entries are freed one file at a time.
 const FILE_BYTES: usize = 32 << 20;
@@ -54,11 +49,13 @@ pub struct LogStore {
     appended: Arc<AtomicU64>,
     unsynced: Unsynced,
     writes: LogWrites,
+    /// This replica, whose proposals `writes` may delay.
+    node: Option<NodeId>,
     telemetry: Arc<Telemetry>,
     operations: Operations,
     delays: DiskDelays,
     sync_times: SyncTimes,
-    /// The last vote that this process has synced. Its first sync shows a leader how fast the disk is.
+    /// The last vote that this process has synced.
     synced_vote: Option<Vote>,
     /// The last result of [`LogStore::peek_extent`].
     last_extent: Arc<parking_lot::Mutex<(Option<LogId>, u64)>>,
@@ -101,7 +98,7 @@ impl LogStore {
         config.log_cache_capacity = Some(CACHE_BYTES);
         config.wal.chunk_max_size = Some(FILE_BYTES);
         config.wal.read_buffer_size = Some(READ_BUFFER_BYTES);
-        // openraft sends one append at a time. Waiting for more would only delay that one.
+        // Group commit has batched the commands already. Waiting for more would only delay them.
         config.wal.flush_batch_wait = Some(Duration::ZERO);
 
         check_log(dir)?;
@@ -115,6 +112,7 @@ impl LogStore {
             appended,
             unsynced: Unsynced::default(),
             writes: LogWrites::default(),
+            node: None,
             telemetry: Arc::default(),
             operations: Operations::default(),
             delays: DiskDelays::default(),
@@ -133,8 +131,12 @@ impl LogStore {
         Ok(store)
     }
 
-    pub(crate) fn with_writes(self, writes: LogWrites) -> LogStore {
-        LogStore { writes, ..self }
+    pub(crate) fn with_writes(self, writes: LogWrites, node: NodeId) -> LogStore {
+        LogStore {
+            writes,
+            node: Some(node),
+            ..self
+        }
     }
 
     pub(crate) fn with_telemetry(self, telemetry: Arc<Telemetry>) -> LogStore {
@@ -191,39 +193,49 @@ impl LogStore {
         Ok(())
     }
 
-    /// Begins to sync the leader's proposals from this index on, and does not wait for that.
-    fn flush_proposals(
-        &self,
-        log: &mut RaftLog<LogTypes>,
-        first: u64,
-        began: Instant,
-    ) -> io::Result<()> {
-        let flushed = FlushCallback::Proposals(
-            self.unsynced.begin_sync(first),
-            began,
-            self.telemetry.metrics.log_sync.clone(),
-        );
-        match self.writes {
-            LogWrites::Awaited { leader_delay } if !leader_delay.is_zero() => {
-                let store = self.clone();
-                tokio::spawn(async move {
-                    tokio::time::sleep(leader_delay).await;
-                    // An error drops `flushed`, which reports it.
-                    drop(store.flush(&mut store.write(), true, Some(flushed)));
-                });
-                Ok(())
-            }
-            _ => self.flush(log, true, Some(flushed)),
+    fn write_entry(&self, log: &mut RaftLog<LogTypes>, entry: Entry) -> io::Result<()> {
+        if let EntryPayload::Normal(proposal) = &entry.payload {
+            self.telemetry
+                .traced
+                .record_append(entry.log_id.index, &proposal.traces);
         }
+
+        let payload = RecordPayload::encode_entry(entry.payload)?;
+        self.appended
+            .fetch_add(payload.size() as u64, Ordering::Relaxed);
+        log.append([(RecordId(entry.log_id), payload)]).map(drop)
+    }
+
+    /// How long a simulation delays the sync of this entry.
+    fn find_simulated_delay(&self, entry: &Entry) -> Option<Duration> {
+        let LogWrites::Awaited { leader_delay } = self.writes else {
+            return None;
+        };
+        let is_own_proposal = Some(entry.log_id.leader_id.node_id) == self.node
+            && matches!(entry.payload, EntryPayload::Normal(_));
+        (is_own_proposal && !leader_delay.is_zero()).then_some(leader_delay)
     }
 
     pub(crate) fn sync_times(&self) -> SyncTimes {
         self.sync_times.clone()
     }
 
-    /// The appends that are acknowledged and not synced yet.
-    pub(crate) fn unsynced(&self) -> Unsynced {
-        self.unsynced.clone()
+    /// Writes the vote again, and does not wait for its sync. The time of that sync shows a leader
+    /// how fast this disk is, even if no entry follows.
+    pub(crate) fn time_first_sync(&self) -> io::Result<()> {
+        let mut log = self.write();
+        let Some(vote) = log.log_state().vote().cloned() else {
+            return Ok(());
+        };
+
+        log.save_vote(vote)?;
+        let (unawaited, _) = oneshot::channel();
+        self.flush(&mut log, true, Some(FlushCallback::Task(unawaited)))
+    }
+
+    /// Why entries could not be written, if that has happened.
+    pub(crate) fn find_write_failure(&self) -> Option<String> {
+        self.unsynced.find_failure()
     }
 
     /// Whether the log holds neither a vote nor an entry, and never did.
@@ -259,33 +271,25 @@ impl LogStore {
         self.read().log_state().last().map(|id| id.0)
     }
 
-    /// Purges the log up to the last entry of a snapshot that was installed before openraft
-    /// started.
+    /// Drops the whole log if it does not lead up to the last entry of an installed snapshot.
     ///
-    /// If the log has another entry at that index, the entries after `committed` were never
-    /// committed. They are truncated, as openraft does when it installs a snapshot itself.
-    pub(crate) fn purge_to_snapshot(&self, last: LogId, committed: u64) -> io::Result<()> {
+    /// openraft does that when it installs a snapshot, but a crash may come in between. At its next
+    /// start it would refuse such a log, or keep entries that contradict the snapshot
+    /// (`StorageHelper::get_initial_state`).
+    pub(crate) fn drop_if_replaced_by(&self, last: LogId) -> io::Result<()> {
         let (sender, flushed) = std::sync::mpsc::channel();
         {
             let mut log = self.write();
-            let purged = log.log_state().purged().cloned();
-            let end = log.log_state().last().cloned();
-            if purged.is_some_and(|id| id.0 >= last) || end.is_none_or(|id| id.0.index < last.index)
-            {
-                // Nothing is left to purge, or the whole log is older than the snapshot and
-                // openraft purges it at its start.
+            let purged = log.log_state().purged().map(|id| id.0);
+            let in_log = log.read(last.index, last.index + 1).next().transpose()?;
+            if purged.index() >= Some(last.index) || in_log.is_some_and(|(id, _)| id.0 == last) {
                 return Ok(());
             }
 
-            let id_in_log = log
-                .read(last.index, last.index + 1)
-                .next()
-                .transpose()?
-                .map(|(id, _)| id.0);
-            if id_in_log != Some(last) {
-                log.truncate(committed + 1)?;
+            let first = log.read(0, u64::MAX).next().transpose()?;
+            if let Some((first, _)) = first {
+                log.truncate(first.0.index)?;
             }
-
             log.purge(RecordId(last))?;
             log.flush(true, Some(FlushCallback::Thread(sender)))?;
         }
@@ -351,61 +355,78 @@ impl LogStore {
     /// The first entries from `start` up to but not including `end`, as many as one append may
     /// have.
     pub(crate) fn read_batch(&self, start: u64, end: u64) -> Result<Vec<Entry>, Error> {
-        self.read_entries(start, end, APPEND_BYTES_MAX)
+        self.read_entries(start..end, APPEND_BYTES_MAX)
             .map_err(|error| Error::Store(error.to_string()))
     }
 
-    /// The entries from `start` up to but not including `end`, as many as fit into `bytes`, and at
-    /// least one.
-    fn read_entries(&self, start: u64, end: u64, bytes: usize) -> Result<Vec<Entry>, StorageError> {
+    /// The first entries of a range, as many as fit into `bytes`, and at least one.
+    fn read_entries(&self, range: Range<u64>, bytes: usize) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         let mut size = 0;
-        for record in self.read().read(start, end.max(start)) {
-            let (id, payload) = record.map_err(|error| StorageIOError::read_logs(&error))?;
+        for record in self.read().read(range.start, range.end.max(range.start)) {
+            let (id, payload) = record?;
             size += payload.size();
             if size > bytes && !entries.is_empty() {
                 break;
             }
-            let entry = payload.into_entry(id.0);
-            entries.push(
-                entry.map_err(|error| StorageIOError::read_log_at_index(id.0.index, &error))?,
-            );
+            entries.push(payload.into_entry(id.0)?);
         }
         Ok(entries)
     }
+}
+
+fn to_range(bounds: &impl RangeBounds<u64>) -> Range<u64> {
+    let start = match bounds.start_bound() {
+        Bound::Included(index) => *index,
+        Bound::Excluded(index) => index + 1,
+        Bound::Unbounded => 0,
+    };
+    let end = match bounds.end_bound() {
+        Bound::Included(index) => index + 1,
+        Bound::Excluded(index) => *index,
+        Bound::Unbounded => u64::MAX,
+    };
+    start..end
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
-        let start = match range.start_bound() {
-            Bound::Included(index) => *index,
-            Bound::Excluded(index) => index + 1,
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(index) => index + 1,
-            Bound::Excluded(index) => *index,
-            Bound::Unbounded => u64::MAX,
-        };
-        self.read_entries(start, end, usize::MAX)
+    ) -> io::Result<Vec<Entry>> {
+        self.read_entries(to_range(&range), usize::MAX)
     }
 
-    async fn limited_get_log_entries(
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.read_entries(start..end, APPEND_BYTES_MAX)
+    }
+
+    /// openraft reads the entries that it applies through this, so it waits until they are synced.
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError> {
-        self.read_entries(start, end, APPEND_BYTES_MAX)
+        range: RB,
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend {
+        let range = to_range(&range);
+        let synced = self.unsynced.wait_until_synced(range.end).await;
+
+        let entries = synced.and_then(|()| self.read_entries(range, usize::MAX));
+        stream::iter(match entries {
+            Ok(entries) => entries.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error)],
+        })
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.read().log_state().vote().map(|vote| vote.0))
     }
 }
 
+/// The commit index is not saved. The ledger's store says what is applied, and the next leader says
+/// what is committed.
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogStore;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let log = self.read();
         let state = log.log_state();
         let id = |id: Option<&RecordId>| id.map(|id| id.0);
@@ -419,159 +440,88 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (waiter, flushed) = oneshot::channel();
         {
             let mut log = self.write();
-            log.save_vote(RecordVote(*vote))
-                .map_err(|error| StorageIOError::write_vote(&error))?;
+            log.save_vote(RecordVote(*vote))?;
 
-            // That a synced vote has won need not be durable: see `read_vote`.
+            // That a synced vote has won need not be durable. After a restart, a leader must be
+            // elected again, and a follower waits until any lease is over.
             if self
                 .synced_vote
                 .is_some_and(|synced| synced.leader_id == vote.leader_id)
             {
-                let written = self.flush(&mut log, false, None);
-                return Ok(written.map_err(|error| StorageIOError::write_vote(&error))?);
+                return self.flush(&mut log, false, None);
             }
-            self.flush(&mut log, true, Some(FlushCallback::Task(waiter)))
-                .map_err(|error| StorageIOError::write_vote(&error))?;
+            self.flush(&mut log, true, Some(FlushCallback::Task(waiter)))?;
         }
 
         // A vote that a restart could lose would let this replica vote twice in one term.
-        match flushed.await {
-            Ok(result) => result.map_err(|error| StorageIOError::write_vote(&error))?,
-            Err(gone) => return Err(StorageIOError::write_vote(&gone).into()),
-        }
+        flushed.await.map_err(io::Error::other)??;
         self.synced_vote = Some(*vote);
 
         // With this marker, `open` can tell a lost log from a new one.
         if !self.used.exists() {
-            replace_file(&self.used, b"").map_err(|error| StorageIOError::write_vote(&error))?;
+            replace_file(&self.used, b"")?;
         }
         Ok(())
     }
 
-    /// Returns the vote as uncommitted, whatever was saved.
-    ///
-    /// openraft 0.9.25 calls this at startup, and with a committed vote it would resume leading in
-    /// the same term (`Engine::startup`). But the ledger of a restarted leader may lack entries
-    /// that it acknowledged before. So it has to be elected, and to apply an entry of its new term,
-    /// like any other replica.
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        let vote = self
-            .read()
-            .log_state()
-            .vote()
-            .map(|vote: &RecordVote| vote.0);
-        Ok(vote.map(|vote| Vote {
-            committed: false,
-            ..vote
-        }))
-    }
-
-    /// Waits until the committed entries are on this disk. openraft 0.9.25 applies them only after
-    /// this call (`RaftCore::run_command`), and stops permanently if it fails.
-    ///
-    /// Nothing is saved. The ledger's store says what is applied, and the next leader says what is
-    /// committed.
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        let Some(committed) = committed else {
-            return Ok(());
-        };
-        Ok(self
-            .unsynced
-            .wait_until_synced(committed.index)
-            .await
-            .map_err(|error| StorageIOError::write_logs(&error))?)
-    }
-
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let began = Instant::now();
-        let mut bytes = 0;
-        let mut first = None;
+        let mut entries = entries.into_iter().peekable();
+        let first = entries.peek();
+        let delay = first.and_then(|entry| self.find_simulated_delay(entry));
+        let first_index = first.map_or(u64::MAX, |entry| entry.log_id.index);
+        let mut syncing = self.unsynced.begin_sync(first_index, callback);
+
         // Beginning a new file accesses the disk on this thread.
         let _writing = self.operations.begin(Operation::SyncLog);
-        let mut are_proposals = true;
-
         let mut log = self.write();
-        for entry in entries {
-            first.get_or_insert(entry.log_id.index);
-            // Only the replica that proposed an entry has its flag.
-            are_proposals &= matches!(
-                entry.payload,
-                EntryPayload::Normal(Proposal {
-                    logged: Some(_),
-                    ..
-                })
-            );
-            if let EntryPayload::Normal(Proposal { logged, traces, .. }) = &entry.payload {
-                if let Some(logged) = logged {
-                    logged.store(true, Ordering::Release);
-                }
-                self.telemetry
-                    .traced
-                    .record_append(entry.log_id.index, traces);
-            }
-
-            let payload = RecordPayload::encode_entry(entry.payload);
-            let payload =
-                payload.map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
-            bytes += payload.size() as u64;
-            log.append([(RecordId(entry.log_id), payload)])
-                .map_err(|error| StorageIOError::write_log_entry(entry.log_id, &error))?;
+        if let Err(error) = entries.try_for_each(|entry| self.write_entry(&mut log, entry)) {
+            syncing.complete(Err(io::Error::new(error.kind(), error.to_string())));
+            return Err(error);
         }
 
-        let flushing = if let Some(first) = first
-            && are_proposals
-        {
-            // The leader replicates its proposals while it syncs them. `save_committed` waits for
-            // that sync, so they have no effect before it.
-            self.flush_proposals(&mut log, first, began)
-                .map(|()| callback.log_io_completed(Ok(())))
-        } else {
-            // All other entries count towards a quorum once they are acknowledged, so that waits
-            // for the sync.
-            let flushed =
-                FlushCallback::Entries(callback, began, self.telemetry.metrics.log_sync.clone());
-            self.flush(&mut log, true, Some(flushed))
-        };
-        flushing.map_err(|error| StorageIOError::write_logs(&error))?;
-
-        self.appended.fetch_add(bytes, Ordering::Relaxed);
-        Ok(())
+        let seconds = self.telemetry.metrics.log_sync.clone();
+        let flushed = Some(FlushCallback::Entries(syncing, began, seconds));
+        if let Some(delay) = delay {
+            let store = self.clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(delay).await;
+                // An error drops `flushed`, which reports it.
+                drop(store.flush(&mut store.write(), true, flushed));
+            });
+            return Ok(());
+        }
+        self.flush(&mut log, true, flushed)
     }
 
-    async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let mut log = self.write();
-        log.truncate(since.index)
-            .map_err(|error| StorageIOError::write_logs(&error))?;
+        if log.log_state().last().map(|id| id.0.index) <= last.index() {
+            return Ok(());
+        }
+
+        log.truncate(last.next_index())?;
         // This need not be synced. The entries were never committed, so they may come back after a
         // crash. The sync of the next append covers this record, too, because raft-log 0.4.6 writes
         // records in order (`FlushWorker::run_inner` in chunked-wal 0.2.3).
-        Ok(self
-            .flush(&mut log, false, None)
-            .map_err(|error| StorageIOError::write_logs(&error))?)
+        self.flush(&mut log, false, None)
     }
 
-    async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let mut log = self.write();
-        log.purge(RecordId(upto))
-            .map_err(|error| StorageIOError::write_logs(&error))?;
+        log.purge(RecordId(upto))?;
         // With `sync`, raft-log 0.4.6 removes the purged files after it has synced the record of
         // the purge (`RaftLog::flush`). Without, a power cut could leave a log whose beginning is
         // missing and was never purged.
-        Ok(self
-            .flush(&mut log, true, None)
-            .map_err(|error| StorageIOError::write_logs(&error))?)
+        self.flush(&mut log, true, None)
     }
 }
 
@@ -579,11 +529,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 mod tests {
     use std::fs;
 
-    use openraft::CommittedLeaderId;
     use openraft::storage::RaftLogStorageExt;
 
     use super::*;
     use crate::log::check::skip_record;
+    use crate::stored::Stored;
 
     /// Pins how raft-log 0.4.6 handles the bytes that a crash may leave after the last complete
     /// record. If it opened the last of these files, `check::truncate_file` would not be needed.
@@ -595,7 +545,7 @@ mod tests {
             let mut log =
                 LogStore::open(&dir, &root.path().join("log-used"), "a").expect("a new log opens");
             for index in 0..3 {
-                let log_id = LogId::new(CommittedLeaderId::new(1, 7), index);
+                let log_id = LogId::from_layout((1, 7, index));
                 log.blocking_append([Entry {
                     log_id,
                     payload: EntryPayload::Blank,
@@ -624,6 +574,42 @@ mod tests {
                 "{part} bytes and {zeros} zeros: {:?}",
                 opened.err()
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_log_is_dropped_unless_it_has_the_last_entry_of_the_snapshot() {
+        let id = |term, index| LogId::from_layout((term, 7, index));
+
+        // The log has the entries 0 to 4 of term 2.
+        for (last, is_kept) in [
+            (id(2, 3), true),
+            (id(3, 3), false),
+            (id(3, 4), false),
+            (id(2, 9), false),
+            (id(1, 9), false),
+        ] {
+            let root = tempfile::tempdir().expect("a directory");
+            let open = || LogStore::open(&root.path().join("log"), &root.path().join("used"), "a");
+            let mut log = open().expect("a new log opens");
+            let blank = |index| Entry {
+                log_id: id(2, index),
+                payload: EntryPayload::Blank,
+            };
+            log.blocking_append((0..5).map(blank))
+                .await
+                .expect("they are written");
+
+            log.drop_if_replaced_by(last).expect("it is written");
+            drop(log);
+
+            let log = open().expect("it opens again");
+            let wanted = if is_kept {
+                (None, Some(id(2, 4)))
+            } else {
+                (Some(last), Some(last))
+            };
+            assert_eq!((log.purged(), log.last_log_id()), wanted, "{last}");
         }
     }
 

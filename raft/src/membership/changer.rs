@@ -10,7 +10,8 @@ use futures::stream::FuturesUnordered;
 use holdfast_api::raft::v1 as pb;
 use holdfast_statemachine::rules::FLOOR;
 use openraft::ChangeMembers;
-use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::sync::{MutexGuard, watch};
 
 use super::change::{deadline_error, refused_error};
@@ -20,7 +21,7 @@ use crate::error::{MemberError, SET_ASIDE_COMMAND};
 use crate::network::members::{Members, matched_index};
 use crate::network::{JoinClient, wire};
 use crate::storage::applied::Applied;
-use crate::types::{Member, NodeId, Raft};
+use crate::types::{Member, NodeId, Raft, TypeConfig};
 
 /// The interval at which a change checks whether the previous one is committed.
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -174,7 +175,7 @@ impl MemberChanger {
 
     /// Changes the address of a member, which listens there already.
     ///
-    /// openraft 0.9.25 warns that a wrong address can split the cluster
+    /// openraft warns that a wrong address can split the cluster
     /// (`ChangeMembers::SetNodes`). Here it cannot, because each message names the replica that it
     /// is meant for.
     pub(crate) async fn update_address(
@@ -416,15 +417,15 @@ impl MemberChanger {
             return SyncState::UpToDate;
         }
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         SyncState::Behind {
             has: matched_index(&metrics, node).unwrap_or(0),
             of: metrics.last_log_index.unwrap_or(0),
         }
     }
 
-    /// Waits until a member has every entry that the log has now. openraft 0.9.25 would call a
-    /// member up to date that lacks thousands of entries, or all entries of a short log
+    /// Waits until a member has every entry that the log has now. openraft would call a
+    /// member up to date that lacks thousands of entries
     /// (`Raft::add_learner`, `Config::replication_lag_threshold`).
     async fn wait_until_caught_up(
         &self,
@@ -433,8 +434,8 @@ impl MemberChanger {
         deadline: Instant,
     ) -> Result<(), MemberError> {
         let mut metrics = self.raft.metrics();
-        let wanted = metrics.borrow().last_log_index;
-        let there = metrics.wait_for(|metrics| {
+        let wanted = metrics.borrow_watched().last_log_index;
+        let there = metrics.wait_until(|metrics| {
             metrics.current_leader != Some(metrics.id)
                 || node == metrics.id
                 || matched_index(metrics, node) >= wanted
@@ -605,17 +606,20 @@ fn member_timeout(deadline: Instant) -> Duration {
 }
 
 fn map_change_error<T>(
-    error: &RaftError<NodeId, ClientWriteError<NodeId, Member>>,
+    error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>,
 ) -> Result<T, MemberError> {
     match error {
         RaftError::APIError(ClientWriteError::ChangeMembershipError(
-            ChangeMembershipError::InProgress(_),
+            ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
         )) => deadline_error("an earlier membership change is not committed yet"),
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
             refused_error(error.to_string())
         }
-        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => {
-            deadline_error("this replica is no longer the leader")
+        RaftError::APIError(
+            ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_),
+        ) => deadline_error("this replica is no longer the leader"),
+        RaftError::APIError(ClientWriteError::PreconditionFailed(error)) => {
+            deadline_error(error.to_string())
         }
         RaftError::Fatal(error) => deadline_error(error.to_string()),
     }

@@ -1,6 +1,6 @@
 //! Detects that this replica was removed from the Raft cluster.
 //!
-//! openraft 0.9.25 sends a removed member nothing more, not even the entry that removes it
+//! openraft sends a removed member nothing more, not even the entry that removes it
 //! (`ReplicationHandler::append_membership`). So a replica without a leader asks the others for the
 //! membership.
 

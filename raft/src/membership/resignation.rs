@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
 use super::transfer::LeadershipTransfer;
@@ -67,7 +68,7 @@ impl Resignation {
 
         while self.transfer.leadership.find_own_vote() == Some(vote) {
             let applied = self.applied.borrow().index();
-            let last_log = self.transfer.raft.metrics().borrow().last_log_index;
+            let last_log = self.transfer.raft.metrics().borrow_watched().last_log_index;
             let progress = Some((applied, self.read_replication_progress()));
             if progress != last_progress || applied >= last_log {
                 uncommitted = Duration::ZERO;
@@ -92,7 +93,7 @@ impl Resignation {
     fn read_replication_progress(&self) -> Vec<impl PartialEq + use<>> {
         let voters = self.transfer.members.voters();
         let metrics = self.transfer.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
 
         let others = voters.into_iter().filter(|node| *node != metrics.id);
         others
@@ -107,7 +108,7 @@ impl Resignation {
 
     fn read_inputs(&self, tenure: Duration, uncommitted: Duration) -> LeaderInputs {
         let voters = self.transfer.members.next_voters();
-        let metrics = self.transfer.raft.metrics().borrow().clone();
+        let metrics = self.transfer.raft.metrics().borrow_watched().clone();
         // A leader that is stuck from its election on knows nothing of the others' logs.
         let applied = metrics
             .last_applied

@@ -1,10 +1,10 @@
 //! Transfers leadership to another voter.
 //!
-//! openraft 0.9.25 has no such call. So the leader gives up its lease, stops sending heartbeats,
-//! and asks its successor to start an election. The other voters refuse to vote for the minimum
-//! election timeout after the last heartbeat (`Engine::handle_vote_req`). With three voters, the
-//! leader and its successor are a quorum, so the successor is elected at once. A larger cluster
-//! waits for that timeout.
+//! openraft's own transfer needs its core, which a stuck disk blocks, and skips the canvass. So the
+//! leader gives up its lease, stops sending heartbeats, and asks its successor to campaign. The
+//! other voters refuse to vote for the minimum election timeout after the last heartbeat. With three
+//! voters, the leader and its successor are a quorum, so the successor is elected at once. A larger
+//! cluster waits for that timeout.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_api::raft::v1 as pb;
-use openraft::RaftState;
+use openraft::async_runtime::WatchReceiver;
 
 use super::change::{deadline_error, refused_error};
 use super::poller::MemberPoller;
@@ -45,12 +45,11 @@ impl LeadershipTransfer {
     /// advanced. If the successor fails after this replica has resigned, the cluster elects a
     /// leader as it does after a crash.
     pub(crate) async fn run(&self, to: Option<&str>, deadline: Instant) -> Result<(), MemberError> {
-        self.wait_until_free_to_vote(deadline).await?;
         let (node, member) = self.pick_successor(to, deadline).await?;
         if node == self.node {
             return Ok(());
         }
-        let vote = self.raft.server_metrics().borrow().vote;
+        let vote = self.raft.server_metrics().borrow_watched().vote;
         let both = BTreeSet::from([self.node, node]);
         let are_quorum = self
             .members
@@ -94,7 +93,7 @@ impl LeadershipTransfer {
 
     async fn wait_until_caught_up(&self, node: NodeId, deadline: Instant) -> bool {
         let mut metrics = self.raft.metrics();
-        let caught_up = metrics.wait_for(|metrics| {
+        let caught_up = metrics.wait_until(|metrics| {
             metrics.current_leader != Some(metrics.id)
                 || matched_index(metrics, node) == metrics.last_log_index
         });
@@ -133,7 +132,7 @@ impl LeadershipTransfer {
                 .elect(request)
                 .await
                 .map_err(|status| status.message().to_owned())?;
-            let over = metrics.wait_for(|metrics| {
+            let over = metrics.wait_until(|metrics| {
                 metrics
                     .current_leader
                     .is_some_and(|leader| leader != metrics.id)
@@ -145,28 +144,6 @@ impl LeadershipTransfer {
             Ok(Err(why)) => deadline_error::<()>(why),
             Err(_) => deadline_error("no other replica was elected"),
         }
-    }
-
-    /// A newly elected leader is bound by its own lease, like its voters. If its vote would be
-    /// enough to elect a successor, this waits until it may cast that vote. It keeps serving
-    /// meanwhile.
-    pub(crate) async fn wait_until_free_to_vote(
-        &self,
-        deadline: Instant,
-    ) -> Result<(), MemberError> {
-        let elected = self
-            .raft
-            .with_raft_state(RaftState::vote_last_modified)
-            .await
-            .ok()
-            .flatten();
-        let Some(elected) = elected.filter(|_| matches!(self.members.voters().len(), 2 | 3)) else {
-            return Ok(());
-        };
-        let over = tokio::time::sleep_until(elected + self.election_min + LEASE_MARGIN);
-        tokio::time::timeout_at(deadline.into(), over)
-            .await
-            .or_else(|_| deadline_error("the leader has only just been elected"))
     }
 
     /// The first candidate that responds, can win, and is no less fit than this replica. In an idle
@@ -236,7 +213,7 @@ impl LeadershipTransfer {
             .filter(|node| *node != self.node)
             .collect();
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let fitness = self.fitness.assess();
         others.sort_by_cached_key(|node| {
             let is_fit = self

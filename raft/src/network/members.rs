@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use openraft::RaftMetrics;
+use openraft::async_runtime::WatchReceiver;
 
 use crate::error::MemberError;
-use crate::types::{Member, NodeId, Raft};
+use crate::types::{Member, NodeId, Raft, TypeConfig};
 
 /// The members and the leader, as openraft's metrics have them.
 ///
@@ -22,7 +23,7 @@ impl Members {
     /// All members, and whether each votes.
     pub(crate) fn all(&self) -> Vec<(NodeId, Member, bool)> {
         let metrics = self.0.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let votes = |node: NodeId| membership.voter_ids().any(|voter| voter == node);
         membership
@@ -34,7 +35,7 @@ impl Members {
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
         self.0
             .metrics()
-            .borrow()
+            .borrow_watched()
             .membership_config
             .membership()
             .voter_ids()
@@ -46,7 +47,7 @@ impl Members {
     pub(crate) fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
         self.0
             .metrics()
-            .borrow()
+            .borrow_watched()
             .membership_config
             .membership()
             .get_joint_config()
@@ -61,7 +62,7 @@ impl Members {
     pub(crate) fn get(&self, node: NodeId) -> Option<Member> {
         self.0
             .metrics()
-            .borrow()
+            .borrow_watched()
             .membership_config
             .membership()
             .get_node(&node)
@@ -94,7 +95,7 @@ impl Members {
     /// The leader, if it is known and is not this replica.
     pub(crate) fn remote_leader(&self) -> Option<(NodeId, Member)> {
         let metrics = self.0.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let leader = metrics
             .current_leader
             .filter(|leader| *leader != metrics.id)?;
@@ -104,6 +105,6 @@ impl Members {
 }
 
 /// The last index that a member's log is known to share with the leader's.
-pub(crate) fn matched_index(metrics: &RaftMetrics<NodeId, Member>, node: NodeId) -> Option<u64> {
+pub(crate) fn matched_index(metrics: &RaftMetrics<TypeConfig>, node: NodeId) -> Option<u64> {
     metrics.replication.as_ref()?.get(&node)?.map(|id| id.index)
 }

@@ -1,44 +1,37 @@
 //! Sends openraft's appends, votes and snapshots to the other replicas.
 
-#![allow(
-    clippy::result_large_err,
-    reason = "openraft's errors are returned as it wants them"
-)]
-
 use std::future::Future;
 use std::path::Path;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use futures::stream::{self, Stream, StreamExt};
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, Stream, StreamExt};
 use holdfast_api::raft::v1 as pb;
-use openraft::error::{
-    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout,
-    Unreachable,
-};
-use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetwork, RaftNetworkFactory};
+use openraft::EntryPayload;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{AnyError, EntryPayload, Snapshot};
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::io::AsyncReadExt;
-use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
+use tokio::sync::watch;
 use tonic::{Code, Status};
 
 use super::outages::{Outages, Stage};
 use super::peers::Peers;
 use super::wire;
 use crate::fitness::FitnessMonitor;
-use crate::log::Unsynced;
-use crate::snapshot::{SnapshotTransfers, set_aside_if_broken};
+use crate::lifecycle::Lifecycle;
+use crate::snapshot::{SnapshotTransfers, name_snapshot, set_aside_if_broken};
 use crate::storage::applied::Applied;
 use crate::telemetry::Telemetry;
 use crate::time::deadline::millis;
 use crate::time::leader_lease::LeaderLease;
-use crate::types::{Entry, LogId, Member, NodeId, Raft, SnapshotFile, TypeConfig, Vote};
+use crate::types::{Entry, Member, NodeId, Raft, Snapshot, SnapshotFile, TypeConfig, Vote};
 
 /// How long openraft waits before it sends again to a peer that was unreachable.
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -58,8 +51,7 @@ pub(crate) struct Network {
     pub(crate) lease: Arc<LeaderLease>,
     /// Records every snapshot transfer.
     pub(crate) transfers: Arc<SnapshotTransfers>,
-    /// A commit index among these entries is not sent to any peer.
-    pub(crate) unsynced: Unsynced,
+    pub(crate) lifecycle: Lifecycle,
     pub(crate) heartbeat: Duration,
     /// How long a renewed lease lasts: the minimum election timeout.
     pub(crate) lease_time: Duration,
@@ -73,7 +65,7 @@ pub(crate) struct Network {
     pub(crate) telemetry: Arc<Telemetry>,
     /// Records the peers' vitals.
     pub(crate) fitness: Arc<FitnessMonitor>,
-    /// All clients share it, because openraft makes new ones for each read index.
+    /// All clients share it, because openraft makes several for each peer.
     pub(crate) outages: Arc<Outages>,
 }
 
@@ -104,136 +96,24 @@ impl Network {
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = PeerNetwork;
+    type Network = Peer;
 
-    async fn new_client(&mut self, target: NodeId, member: &Member) -> PeerNetwork {
-        let peer = self.build_peer(target, member);
-        PeerNetwork {
-            peer,
-            in_flight: None,
-            accepted: None,
-            delayed: None,
-        }
+    async fn new_client(&mut self, target: NodeId, member: &Member) -> Peer {
+        self.build_peer(target, member)
     }
 }
 
 /// openraft's client of one peer.
-pub struct PeerNetwork {
-    peer: Peer,
-    in_flight: Option<InFlightAppend>,
-    /// The vote and the last entry of the latest append, if that had entries and the peer accepted
-    /// them.
-    accepted: Option<(Vote, Option<LogId>)>,
-    /// Dropping this cancels a deferred commit notice.
-    delayed: Option<oneshot::Sender<()>>,
-}
-
-#[derive(Clone)]
-struct Peer {
+pub struct Peer {
     network: Network,
     address: String,
     target: NodeId,
     round_trip: Histogram,
 }
 
-/// An append in flight.
-///
-/// openraft 0.9.25 times out an append after one heartbeat and resends the same entries
-/// (`ReplicationCore::send_log_entries`). Over a slow link no response would ever arrive: a leader
-/// could be elected and followed, but would neither commit anything nor renew its lease. So each
-/// append runs in its own task, and when openraft retries, it gets the response to the one in
-/// flight.
-#[derive(Debug)]
-struct InFlightAppend {
-    vote: Vote,
-    prev: Option<LogId>,
-    /// The last entry that the peer has if it accepts the append.
-    last: Option<LogId>,
-    /// The one task that sends it. Dropping this aborts the task.
-    answer: JoinSet<Result<AppendEntriesResponse<NodeId>, RpcError>>,
-}
-
-type RpcError<E = RaftError<NodeId>> = RPCError<NodeId, Member, E>;
-
-impl PeerNetwork {
-    /// Sends an append without entries after [`COMMIT_DELAY`], unless another append comes first.
-    ///
-    /// openraft 0.9.25 follows each commit with such an append, and the next entries wait for its
-    /// answer (`ReplicationCore::process_event`). That doubles the calls of a busy leader.
-    fn defer_commit_notice(&mut self, request: AppendEntriesRequest<TypeConfig>) {
-        let peer = self.peer.clone();
-        let (delayed, withdrawn) = oneshot::channel();
-        self.delayed = Some(delayed);
-        tokio::spawn(async move {
-            if tokio::time::timeout(COMMIT_DELAY, withdrawn).await.is_err() {
-                // If this fails, the next heartbeat has the commit index, and openraft gets its
-                // answer.
-                drop(
-                    tokio::time::timeout(
-                        peer.network.lease_time,
-                        peer.append(request, AppendKind::Small),
-                    )
-                    .await,
-                );
-            }
-        });
-    }
-
-    /// Sends an append, or waits for the response to the one in flight.
-    async fn send_or_await_append(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
-        let vote = request.vote;
-        let prev = request.prev_log_id;
-        // A heartbeat must neither cancel the entries in flight nor consume their response, which
-        // openraft asks for again.
-        if request.entries.is_empty()
-            && self
-                .in_flight
-                .as_ref()
-                .is_some_and(|it| it.vote == vote && it.last != it.prev)
-        {
-            return self.peer.append(request, AppendKind::Small).await;
-        }
-
-        let wanted = request
-            .entries
-            .last()
-            .map_or(prev, |entry| Some(entry.log_id));
-        // openraft 0.9.25 panics at a partial success without an entry
-        // (`ReplicationHandler::update_matching`).
-        let is_reusable = |append: &InFlightAppend| append.last.is_some() || wanted.is_none();
-        let repeated = self.in_flight.take();
-        let repeated = repeated
-            .filter(|append| (append.vote, append.prev) == (vote, prev) && is_reusable(append));
-        let append = self.in_flight.insert(repeated.unwrap_or_else(|| {
-            let peer = self.peer.clone();
-            let kind = AppendKind::from_entries(&request.entries);
-            let mut answer = JoinSet::new();
-            answer.spawn(async move { peer.append(request, kind).await });
-            InFlightAppend {
-                vote,
-                prev,
-                last: wanted,
-                answer,
-            }
-        }));
-
-        let answer = append.answer.join_next().await;
-        let last = append.last;
-        self.in_flight = None;
-        match answer {
-            // openraft may retry with more entries than the append in flight had.
-            Some(Ok(Ok(AppendEntriesResponse::Success))) if last < wanted => {
-                Ok(AppendEntriesResponse::PartialSuccess(last))
-            }
-            Some(Ok(answer)) => answer,
-            Some(Err(panicked)) => Err(RPCError::Network(NetworkError::new(&panicked))),
-            None => unreachable!("one task was spawned, and it is joined once"),
-        }
-    }
-}
+type Append = AppendEntriesRequest<TypeConfig>;
+type RpcError = RPCError<TypeConfig>;
+type AppendResponse = Result<AppendResult<TypeConfig>, RpcError>;
 
 /// The kind of an append. Bulk appends have their own connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -262,44 +142,62 @@ impl Peer {
         self.network.peers.route_to(self.target)
     }
 
-    fn to_rpc_error<E: std::error::Error>(&self, status: &Status) -> RpcError<E> {
-        let error = AnyError::error(format!(
+    fn to_rpc_error(&self, status: &Status) -> RpcError {
+        let error = format!(
             "{}: {:?}: {}",
             self.address,
             status.code(),
             status.message()
-        ));
+        );
         match status.code() {
             Code::Unavailable | Code::FailedPrecondition | Code::Unimplemented => {
-                RPCError::Unreachable(Unreachable::from(error))
+                RPCError::Unreachable(Unreachable::from_string(error))
             }
-            _ => RPCError::Network(NetworkError::from(error)),
+            _ => RPCError::Network(NetworkError::from_string(error)),
         }
     }
 
-    fn timeout_error<E: std::error::Error>(
-        &self,
-        action: RPCTypes,
-        timeout: Duration,
-    ) -> RpcError<E> {
-        RPCError::Timeout(Timeout {
-            action,
-            id: self.network.node,
-            target: self.target,
-            timeout,
+    /// Sends each append after the response to the one before.
+    fn send_appends<S>(&self, requests: S) -> impl Stream<Item = AppendResponse>
+    where
+        S: Stream<Item = Append> + Unpin,
+    {
+        stream::unfold(Some((requests.fuse(), false)), move |state| async move {
+            let (mut requests, follows_entries) = state?;
+            let mut request = requests.next().await?;
+
+            // openraft follows each commit with an append without entries, and the next entries
+            // would wait for its response (`StreamState::next_range`). That doubles the calls of a
+            // busy leader. Heartbeats have their own stream, and are never delayed.
+            if follows_entries
+                && request.entries.is_empty()
+                && let Ok(Some(next)) = tokio::time::timeout(COMMIT_DELAY, requests.next()).await
+            {
+                request = next;
+            }
+
+            let has_entries = !request.entries.is_empty();
+            let response = self.append_until_closed(request).await;
+            let state = matches!(response, Ok(Ok(_))).then_some((requests, has_entries));
+            Some((response, state))
         })
     }
 
-    async fn append(
-        &self,
-        request: AppendEntriesRequest<TypeConfig>,
-        kind: AppendKind,
-    ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
-        if let Some(commit) = request.leader_commit {
-            let synced = self.network.unsynced.wait_until_synced(commit.index).await;
-            synced.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
+    /// An append has no timeout, so that it arrives over a slow link. openraft waits for it even
+    /// after its shutdown, and keeps the log's files open meanwhile.
+    async fn append_until_closed(&self, request: Append) -> AppendResponse {
+        let kind = AppendKind::from_entries(&request.entries);
+        tokio::select! {
+            biased;
+            response = self.append(request, kind) => response,
+            () = self.network.lifecycle.wait_until_closed() => {
+                Err(self.to_rpc_error(&Status::unavailable("this replica has stopped")))
+            }
         }
+    }
 
+    async fn append(&self, request: Append, kind: AppendKind) -> AppendResponse {
+        let (previous, last) = (request.prev_log_id, request.last_log_id());
         let term = request.vote.leader_id.term;
         let sent = Instant::now();
         if self.network.lease.are_appends_paused(term, sent) {
@@ -337,9 +235,9 @@ impl Peer {
             .lease
             .set_peer_clock(self.target, response.clock);
 
-        let response =
-            wire::decode_append_response(response).map_err(|status| self.to_rpc_error(&status))?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        let response = wire::decode_append_response(response, previous, last)
+            .map_err(|status| self.to_rpc_error(&status))?;
+        if !matches!(response, Err(AppendError::HigherVote(_))) {
             self.network.lease.record_ack(self.target, term, sent);
         }
         Ok(response)
@@ -385,7 +283,7 @@ impl Peer {
             .index;
         let raft = network.raft.upgrade()?;
         let metrics = raft.get()?.server_metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let now = Instant::now();
         let renewed = network.lease.renewed_at(
             network.node,
@@ -399,14 +297,12 @@ impl Peer {
     async fn send_snapshot(
         &self,
         vote: Vote,
-        snapshot: Snapshot<TypeConfig>,
-    ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
-        // After `Unreachable`, openraft 0.9.25 waits before it sends the snapshot again. After any
-        // other error it does not wait (`ReplicationCore::main`).
+        snapshot: Snapshot,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        // Only after `Unreachable` does openraft always wait before it sends the snapshot again
+        // (`SnapshotTransmitter::stream_snapshot`).
         let failed = |status: &Status| {
-            StreamingError::Unreachable(Unreachable::new(
-                &self.to_rpc_error::<Fatal<NodeId>>(status),
-            ))
+            StreamingError::Unreachable(Unreachable::new(&self.to_rpc_error(status)))
         };
         let target = self.target;
         let last_index = snapshot.meta.last_log_id.map_or(0, |id| id.index);
@@ -419,7 +315,7 @@ impl Peer {
             membership: wire::encode_membership(&snapshot.meta.last_membership)
                 .map_err(|error| failed(&Status::internal(error.to_string())))?
                 .into(),
-            snapshot_id: snapshot.meta.snapshot_id.clone(),
+            snapshot_id: name_snapshot(&snapshot.meta),
             size,
         };
         let mut client = self
@@ -429,7 +325,7 @@ impl Peer {
             .map_err(|status| failed(&status))?;
 
         let transfers = self.network.transfers.clone();
-        let parts = stream_snapshot_parts(head, file, *snapshot.snapshot.clone());
+        let parts = stream_snapshot_parts(head, file, snapshot.snapshot.clone());
         let parts = parts.enumerate().map(move |(number, part)| {
             transfers.record_part(target, last_index, number);
             part
@@ -441,7 +337,7 @@ impl Peer {
             Ok(response) => response.into_inner(),
             Err(status) => {
                 if status.code() == Code::DataLoss {
-                    recheck_rejected_snapshot(*snapshot.snapshot).await;
+                    recheck_rejected_snapshot(snapshot.snapshot).await;
                 }
                 return Err(failed(&status));
             }
@@ -461,9 +357,7 @@ impl Peer {
 ///
 /// A file that cannot be opened now may be readable later, for example if this process has too many
 /// open files. With a storage error openraft would stop permanently.
-fn open_snapshot_file(
-    path: &Path,
-) -> Result<(std::fs::File, u64), StreamingError<TypeConfig, Fatal<NodeId>>> {
+fn open_snapshot_file(path: &Path) -> Result<(std::fs::File, u64), StreamingError<TypeConfig>> {
     let opened = std::fs::File::open(path)
         .and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
     opened.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
@@ -510,72 +404,56 @@ fn stream_snapshot_parts(
     stream::iter([head]).chain(data)
 }
 
-impl RaftNetwork<TypeConfig> for PeerNetwork {
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
-        let vote = request.vote;
-        let last = request.entries.last().map(|entry| entry.log_id);
-        if self.accepted.take() == Some((vote, request.prev_log_id)) && last.is_none() {
-            // This only repeats what the peer has just acknowledged. It confirms no read, because
-            // openraft 0.9.25 makes new clients for that
-            // (`RaftCore::handle_check_is_leader_request`), and it does not renew the lease.
-            self.defer_commit_notice(request);
-            return Ok(AppendEntriesResponse::Success);
-        }
-        self.delayed = None;
-        // There is no timeout here, because openraft bounds the time of this call itself.
-        let response = self.send_or_await_append(request).await?;
-        if last.is_some() && response.is_success() {
-            self.accepted = Some((vote, last));
-        }
-        Ok(response)
+impl RaftNetworkV2<TypeConfig> for Peer {
+    type SnapshotData = SnapshotFile;
+
+    async fn append_entries(&mut self, request: Append, _: RPCOption) -> AppendResponse {
+        self.append_until_closed(request).await
     }
 
+    fn stream_append<S>(
+        &mut self,
+        requests: S,
+        _: RPCOption,
+    ) -> BoxFuture<'_, Result<BoxStream<'_, AppendResponse>, RpcError>>
+    where
+        S: Stream<Item = Append> + Send + Unpin + 'static,
+    {
+        Box::pin(std::future::ready(Ok(self.send_appends(requests).boxed())))
+    }
+
+    /// A quorum has synced its votes in the canvass already, so a late response is of no use.
     async fn vote(
         &mut self,
-        request: VoteRequest<NodeId>,
+        request: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<NodeId>, RpcError> {
-        let peer = &self.peer;
-        let request = wire::encode_vote_request(&request, peer.route());
-        let mut client = peer
-            .network
-            .peers
-            .message_client(&peer.address)
-            .map_err(|status| peer.to_rpc_error(&status))?;
-        let response = tokio::time::timeout(option.hard_ttl(), client.vote(request)).await;
-        let response =
-            response.map_err(|_| peer.timeout_error(RPCTypes::Vote, option.hard_ttl()))?;
-        let response = response.map_err(|status| peer.to_rpc_error(&status))?;
-        wire::decode_vote_response(&response.into_inner())
-            .map_err(|status| peer.to_rpc_error(&status))
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        let request = wire::encode_vote_request(&request, self.route());
+        let call = async {
+            let mut client = self.network.peers.message_client(&self.address)?;
+            let response = tokio::time::timeout(option.hard_ttl(), client.vote(request)).await;
+            let response = response.map_err(|_| Status::deadline_exceeded("no response"))??;
+            wire::decode_vote_response(response.get_ref())
+        };
+        call.await.map_err(|status| self.to_rpc_error(&status))
     }
 
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<TypeConfig>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
-    ) -> Result<SnapshotResponse<NodeId>, StreamingError<TypeConfig, Fatal<NodeId>>> {
-        let timeout = option.hard_ttl();
-        self.in_flight = None;
-        let peer = &self.peer;
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let sending = tokio::time::timeout(option.hard_ttl(), self.send_snapshot(vote, snapshot));
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            sent = tokio::time::timeout(timeout, peer.send_snapshot(vote, snapshot)) => sent.unwrap_or_else(|_| {
-                let id = peer.network.node;
-                let target = peer.target;
-                Err(StreamingError::Timeout(Timeout { action: RPCTypes::InstallSnapshot, id, target, timeout }))
-            }),
+            sent = sending => sent.map_err(|late| Unreachable::new(&late))?,
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(BACKOFF))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(BACKOFF)))
     }
 }
 

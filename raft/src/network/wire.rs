@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use holdfast_api::raft::v1 as pb;
 use holdfast_statemachine::codec::{self, Kind};
 use holdfast_statemachine::store::KindDigests;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use tonic::Status;
 
 use crate::error::Error;
 use crate::log::{RecordKind, RecordPayload};
 use crate::status::Build;
-use crate::types::{Entry, LogId, NodeId, StoredMembership, TypeConfig, Vote};
+use crate::stored::Stored;
+use crate::types::{Entry, LogId, StoredMembership, TypeConfig, Vote};
 
 fn missing_field_error(field: &'static str) -> Status {
     Status::invalid_argument(format!("{field} is missing"))
@@ -32,12 +33,11 @@ pub(crate) fn encode_vote(vote: &Vote) -> pb::Ballot {
 
 pub(crate) fn decode_vote(ballot: Option<pb::Ballot>) -> Result<Vote, Status> {
     let ballot = ballot.ok_or_else(|| missing_field_error("ballot"))?;
-    let new = if ballot.committed {
-        Vote::new_committed
-    } else {
-        Vote::new
-    };
-    Ok(new(ballot.term, ballot.node))
+    Ok(Vote::from_layout((
+        ballot.term,
+        ballot.node,
+        ballot.committed,
+    )))
 }
 
 pub(crate) fn encode_log_id(id: &LogId) -> pb::LogId {
@@ -49,11 +49,11 @@ pub(crate) fn encode_log_id(id: &LogId) -> pb::LogId {
 }
 
 pub(crate) fn decode_log_id(id: &pb::LogId) -> LogId {
-    LogId::new(CommittedLeaderId::new(id.term, id.node), id.index)
+    LogId::from_layout((id.term, id.node, id.index))
 }
 
 pub(crate) fn encode_vote_request(
-    request: &VoteRequest<NodeId>,
+    request: &VoteRequest<TypeConfig>,
     route: pb::Route,
 ) -> pb::VoteRequest {
     pb::VoteRequest {
@@ -65,14 +65,14 @@ pub(crate) fn encode_vote_request(
 
 pub(crate) fn decode_vote_request(
     request: &pb::VoteRequest,
-) -> Result<VoteRequest<NodeId>, Status> {
+) -> Result<VoteRequest<TypeConfig>, Status> {
     Ok(VoteRequest::new(
         decode_vote(request.ballot)?,
         request.last_log.as_ref().map(decode_log_id),
     ))
 }
 
-pub(crate) fn encode_vote_response(response: &VoteResponse<NodeId>) -> pb::VoteResponse {
+pub(crate) fn encode_vote_response(response: &VoteResponse<TypeConfig>) -> pb::VoteResponse {
     pb::VoteResponse {
         ballot: Some(encode_vote(&response.vote)),
         granted: response.vote_granted,
@@ -82,7 +82,7 @@ pub(crate) fn encode_vote_response(response: &VoteResponse<NodeId>) -> pb::VoteR
 
 pub(crate) fn decode_vote_response(
     response: &pb::VoteResponse,
-) -> Result<VoteResponse<NodeId>, Status> {
+) -> Result<VoteResponse<TypeConfig>, Status> {
     let vote = decode_vote(response.ballot)?;
     Ok(VoteResponse::new(
         vote,
@@ -162,20 +162,17 @@ fn decode_log_entry(entry: pb::LogEntry) -> Result<Entry, Status> {
     .map_err(invalid_argument_error)
 }
 
+/// A replica takes all entries of an append or none.
 pub(crate) fn encode_append_response(
-    response: &AppendEntriesResponse<NodeId>,
+    response: &AppendResult<TypeConfig>,
     clock: u64,
     vitals: pb::Vitals,
 ) -> pb::AppendResponse {
     use pb::append_response::{Conflict, Done, Result};
     let result = match response {
-        AppendEntriesResponse::Success => Result::Done(Done {}),
-        // Only a transport answers `PartialSuccess`, as `PeerNetwork` does. A replica takes all
-        // entries of an append or none.
-        AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict => {
-            Result::Conflict(Conflict {})
-        }
-        AppendEntriesResponse::HigherVote(vote) => Result::Higher(encode_vote(vote)),
+        Ok(_) => Result::Done(Done {}),
+        Err(AppendError::Conflict { .. }) => Result::Conflict(Conflict {}),
+        Err(AppendError::HigherVote(vote)) => Result::Higher(encode_vote(vote)),
     };
     pb::AppendResponse {
         result: Some(result),
@@ -184,20 +181,23 @@ pub(crate) fn encode_append_response(
     }
 }
 
+/// The append had the entries after `previous`, up to `last`.
 pub(crate) fn decode_append_response(
     response: pb::AppendResponse,
-) -> Result<AppendEntriesResponse<NodeId>, Status> {
+    previous: Option<LogId>,
+    last: Option<LogId>,
+) -> Result<AppendResult<TypeConfig>, Status> {
     use pb::append_response::Result;
-    Ok(
-        match response
-            .result
-            .ok_or_else(|| missing_field_error("result"))?
-        {
-            Result::Done(_) => AppendEntriesResponse::Success,
-            Result::Conflict(_) => AppendEntriesResponse::Conflict,
-            Result::Higher(ballot) => AppendEntriesResponse::HigherVote(decode_vote(Some(ballot))?),
-        },
-    )
+    let result = response.result;
+    Ok(match result.ok_or_else(|| missing_field_error("result"))? {
+        Result::Done(_) => Ok(last),
+        Result::Conflict(_) => Err(AppendError::Conflict {
+            log_id: previous
+                .ok_or_else(|| invalid_argument_error("the log's beginning cannot conflict"))?,
+            hint: None,
+        }),
+        Result::Higher(ballot) => Err(AppendError::HigherVote(decode_vote(Some(ballot))?)),
+    })
 }
 
 pub(crate) fn encode_own_build() -> pb::Build {
@@ -230,11 +230,11 @@ pub(crate) fn find_newer_format_error(request: &pb::AppendRequest) -> Option<Err
 pub(crate) fn encode_membership(
     membership: &StoredMembership,
 ) -> Result<Vec<u8>, codec::CodecError> {
-    codec::encode(Kind::PeerRequest, membership)
+    membership.encode_as(Kind::PeerRequest)
 }
 
 pub(crate) fn decode_membership(bytes: &[u8]) -> Result<StoredMembership, Status> {
-    codec::decode(Kind::PeerRequest, bytes).map_err(invalid_argument_error)
+    StoredMembership::decode_as(Kind::PeerRequest, bytes).map_err(invalid_argument_error)
 }
 
 /// A digest is 16 bytes, big-endian.

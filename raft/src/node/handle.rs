@@ -9,6 +9,7 @@ use holdfast_api::raft::v1::CompareResponse;
 use holdfast_api::raft::v1::peer_server::PeerServer;
 use holdfast_statemachine::{Change, Command, Ledger, Rejection, Revision, Store};
 use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
 use crate::config::{MESSAGE_BYTES_MAX, NodeConfig};
@@ -177,7 +178,7 @@ impl Node {
         let running = self.replica.running()?;
         let elected = {
             let metrics = running.raft.metrics();
-            let metrics = metrics.borrow();
+            let metrics = metrics.borrow_watched();
             (metrics.state == ServerState::Leader).then_some(metrics.current_term)
         };
         let applied = *self.replica.applied.borrow();
@@ -329,10 +330,10 @@ impl Node {
         };
 
         if let Some(running) = replica.running() {
-            // openraft does not respond while it waits for the disk.
+            // openraft does not respond while it syncs a vote.
             let committed = running
                 .raft
-                .with_raft_state(|state| state.committed.map(|id| id.index));
+                .with_raft_state(|state| state.local_committed().map(|id| id.index));
             status.committed = match tokio::time::timeout(COMMIT_INDEX_TIMEOUT, committed).await {
                 Ok(committed) => committed.ok().flatten(),
                 Err(_) => status.applied,
@@ -343,7 +344,7 @@ impl Node {
     }
 
     fn fill_raft_status(&self, running: &Running, status: &mut Status) {
-        let term = running.raft.metrics().borrow().current_term;
+        let term = running.raft.metrics().borrow_watched().current_term;
         let has_lease = running
             .leadership
             .lease_end(term)
@@ -352,7 +353,7 @@ impl Node {
         let unreachable = self.list_unreachable_peers();
 
         let metrics = running.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         status.role = match metrics.state {
             _ if metrics.running_state.is_err() => Role::Stopped,
             ServerState::Learner => Role::Learner,
@@ -573,17 +574,6 @@ impl Node {
     /// leadership first if it leads.
     pub async fn shutdown(&self, deadline: Instant) {
         if let Some(running) = self.replica.running() {
-            if running.leadership.term().is_some() {
-                // If this fails, so does the transfer below, which says why.
-                drop(
-                    running
-                        .member_changes
-                        .changer
-                        .transfer
-                        .wait_until_free_to_vote(deadline)
-                        .await,
-                );
-            }
             // The successor of a transfer that has begun needs this replica's vote.
             let heartbeat = self.replica.config.timings.heartbeat;
             while running.leadership.is_transferring()
@@ -613,7 +603,7 @@ impl Node {
         // openraft stops last, because any later call to it would make it log errors.
         self.replica.lifecycle.mark_closed();
         let appending =
-            tokio::time::timeout(APPEND_DRAIN_TIMEOUT, self.replica.appending.lock()).await;
+            tokio::time::timeout(APPEND_DRAIN_TIMEOUT, self.replica.appending.write()).await;
         self.replica.tasks.abort_all().await;
         if let Some(running) = self.replica.running()
             && let Err(error) = running.raft.shutdown().await

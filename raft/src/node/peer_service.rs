@@ -8,8 +8,7 @@ use holdfast_api::raft::v1 as pb;
 use holdfast_statemachine::Command;
 use holdfast_statemachine::codec::{self, Kind};
 use holdfast_statemachine::snapshot::SYNC_BYTES;
-use openraft::Snapshot;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::io::AsyncWriteExt;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -22,7 +21,7 @@ use crate::membership::{ChangeOutcome, MemberChange};
 use crate::network::{refusal, wire};
 use crate::request::Proposed;
 use crate::snapshot::verify_snapshot;
-use crate::types::{NodeId, SnapshotFile, SnapshotMeta, TypeConfig};
+use crate::types::{Snapshot, SnapshotFile, SnapshotMeta, TypeConfig};
 
 /// The gRPC service for peer RPCs.
 #[derive(Clone)]
@@ -43,6 +42,11 @@ fn expect_running(replica: &Replica) -> &Running {
 
 fn deadline_from_timeout(timeout_ms: u64) -> Instant {
     Instant::now() + Duration::from_millis(timeout_ms).min(TIMEOUT_MAX)
+}
+
+/// A replica whose log conflicts with an append still follows its leader.
+fn accepts_leader(response: &AppendResult<TypeConfig>) -> bool {
+    !matches!(response, Err(AppendError::HigherVote(_)))
 }
 
 impl PeerService {
@@ -85,36 +89,25 @@ impl PeerService {
         Ok(replica)
     }
 
-    /// Hands an append to openraft, after the one before.
-    async fn append_in_turn(
+    /// Hands an append to openraft, between this replica's votes.
+    async fn append_between_votes(
         &self,
         replica: &Replica,
         request: AppendEntriesRequest<TypeConfig>,
         leader_time: LeaderTime,
-    ) -> Result<AppendEntriesResponse<NodeId>, Status> {
-        // If the disk is slow, the leader times out an append and resends it while openraft still
-        // handles the first. So the first runs to completion in its own task, and the next one
-        // waits for it.
-        let appending = replica.appending.clone().lock_owned().await;
+    ) -> Result<AppendResult<TypeConfig>, Status> {
+        let _appending = replica.appending.read().await;
         // It may have stopped meanwhile.
         self.replica()?;
-        let raft = expect_running(replica).raft.clone();
-        let contact = replica.contact.clone();
-        let answered = tokio::spawn(async move {
-            let _appending = appending;
-            let leader = request.vote;
-            let response = raft.append_entries(request).await;
-            if matches!(&response, Ok(response) if !matches!(response, AppendEntriesResponse::HigherVote(_)))
-            {
-                contact.set_leader_time(leader_time);
-                contact.record_contact(leader, Instant::now());
-            }
-            response
-        });
-        let response = answered
-            .await
-            .map_err(|error| Status::internal(error.to_string()))?;
-        response.map_err(|error| Status::unavailable(error.to_string()))
+
+        let leader = request.vote;
+        let response = expect_running(replica).raft.append_entries(request).await;
+        let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
+        if accepts_leader(&response) {
+            replica.contact.set_leader_time(leader_time);
+            replica.contact.record_contact(leader, Instant::now());
+        }
+        Ok(response)
     }
 
     /// Writes a snapshot to a file and checks it. A snapshot of a newer build is fatal, because
@@ -251,13 +244,12 @@ impl pb::peer_server::Peer for PeerService {
                 .contact
                 .try_record_keep_alive(request.vote, received)
         {
-            AppendEntriesResponse::Success
+            Ok(None)
         } else {
-            self.append_in_turn(&replica, request, leader_time).await?
+            self.append_between_votes(&replica, request, leader_time)
+                .await?
         };
-        if let Some(progress) =
-            progress.filter(|_| !matches!(response, AppendEntriesResponse::HigherVote(_)))
-        {
+        if let Some(progress) = progress.filter(|_| accepts_leader(&response)) {
             let applied = replica.applied.borrow().index();
             replica
                 .contact
@@ -293,8 +285,8 @@ impl pb::peer_server::Peer for PeerService {
         let meta = received.inspect_err(
             |status| tracing::warn!(%status, will_retry = true, "refusing a snapshot"),
         )?;
-        // The snapshot gets its final name before openraft is given it, because openraft purges the
-        // log before it has installed the snapshot (see `StateMachine::install_snapshot`). Keeping
+        // The snapshot gets its final name before openraft is given it, because openraft then purges
+        // the log (see `StateMachine::install_snapshot`). Keeping
         // it is right even if its leader is deposed: it holds committed entries only.
         let applied = replica.applied.borrow().index();
         let snapshots = replica.snapshots.clone();
@@ -309,7 +301,7 @@ impl pb::peer_server::Peer for PeerService {
         drop(part);
         let snapshot = Snapshot {
             meta,
-            snapshot: Box::new(file),
+            snapshot: file,
         };
         let response = running.raft.install_full_snapshot(vote, snapshot).await;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;

@@ -23,7 +23,7 @@ use crate::membership::cluster_version::MemberBuilds;
 use crate::membership::rollback_window::RollbackWindow;
 use crate::membership::{DuplicateRestoreCheck, ensure_not_removed, ensure_not_superseded};
 use crate::network::{JoinClient, Peers};
-use crate::snapshot::{SnapshotBuilder, SnapshotDir, SnapshotTransfers};
+use crate::snapshot::{SnapshotDir, SnapshotTransfers, name_snapshot};
 use crate::state_machine::StateMachine;
 use crate::status::Phase;
 use crate::storage::applied::{Applied, Position};
@@ -72,8 +72,8 @@ pub(crate) struct Replica {
     pub(crate) clock: WallClock,
     /// Whether this replica had voted or stored an entry before it started.
     pub(crate) has_prior_state: bool,
-    /// Held while openraft handles an append, so that it gets one at a time.
-    pub(crate) appending: Arc<tokio::sync::Mutex<()>>,
+    /// Shared while openraft handles an append, and exclusive while this replica votes.
+    pub(crate) appending: Arc<tokio::sync::RwLock<()>>,
     pub(crate) phase: watch::Sender<Phase>,
     /// The term in which this replica leads; see [`Leadership`](crate::election::Leadership).
     pub(crate) leader_term: watch::Sender<Option<u64>>,
@@ -118,7 +118,7 @@ impl Replica {
         let identity = Identity::load_or_create(&dir, &config.name)?;
         let group = ClusterRecord::load(&dir)?;
         let log = LogStore::open(&dir.join("log"), &dir.join("log-used"), &config.name)?;
-        let log = log.with_writes(config.log_writes);
+        let log = log.with_writes(config.log_writes, identity.node);
         let snapshots = Arc::new(SnapshotDir::open(
             &dir.join("snapshots"),
             config.snapshots.keep_files,
@@ -130,19 +130,6 @@ impl Replica {
         let log = log
             .with_telemetry(machine.telemetry())
             .with_operations(operations.clone(), machine.delays.clone());
-
-        // openraft 0.9.25 purges a log that ends before the ledger
-        // (`StorageHelper::get_initial_state`), and expects a snapshot of what it purges. Only a
-        // disk that has lost synced records leaves such a log.
-        let newest = snapshots.newest().and_then(|(meta, _)| meta.last_log_id);
-        if log.last_log_id().max(newest) < machine.subscribe_applied().borrow().log_id {
-            SnapshotBuilder {
-                store: store.clone(),
-                snapshots: snapshots.clone(),
-                telemetry: machine.telemetry(),
-            }
-            .build()?;
-        }
 
         let peers = Peers::new(config.connect.clone(), config.timings.connect);
         if let Some(group) = &group {
@@ -256,8 +243,8 @@ impl Replica {
 }
 
 /// Opens the ledger's store. If the newest snapshot is ahead of it, the snapshot is installed,
-/// because openraft 0.9.25 would not do that (`StorageHelper::get_initial_state`). Data of a newer
-/// build, in the store or in the log, is an error and stays as it is.
+/// because a restore and a replica outside its cluster read the ledger without openraft. Data of a
+/// newer build, in the store or in the log, is an error and stays as it is.
 pub(crate) fn open_store(
     data_dir: &Path,
     name: &str,
@@ -281,19 +268,19 @@ pub(crate) fn open_store(
     let position = Position::decode(store.position().as_deref())?;
     let mut applied = position.applied;
     if let Some((meta, file)) = snapshots.newest()
-        && meta.last_log_id > applied
+        && let Some(last) = meta.last_log_id
+        && Some(last) >= applied
     {
-        tracing::warn!(
-            snapshot = meta.snapshot_id,
-            "the ledger is behind the newest snapshot; installing it"
-        );
-        store.install(&file.path).map_err(failed)?;
-        if let Some(last) = meta.last_log_id {
-            let committed = applied.map_or(0, |id| id.index);
-            log.purge_to_snapshot(last, committed)
-                .map_err(|error| Error::io("write", log.dir())(error))?;
+        if Some(last) > applied {
+            tracing::warn!(
+                snapshot = name_snapshot(&meta),
+                "the ledger is behind the newest snapshot; installing it"
+            );
+            store.install(&file.path).map_err(failed)?;
+            applied = Some(last);
         }
-        applied = meta.last_log_id;
+        log.drop_if_replaced_by(last)
+            .map_err(|error| Error::io("write", log.dir())(error))?;
     }
 
     log.check_versions_supported(applied)?;

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_statemachine::{Millis, Revision, Store};
-use openraft::storage::{RaftLogStorage, RaftStateMachine};
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::storage::RaftLogStorage;
+use openraft::{EntryPayload, RaftLogReader};
 
 use super::replica::open_store;
 use crate::divergence::ensure_not_diverged;
@@ -26,7 +26,7 @@ use crate::storage::data_dir::{
     ensure_not_half_restored,
 };
 use crate::time::leader_clock::wall_clock_ms;
-use crate::types::{ClusterId, Entry, LogId, Member, Membership, StoredMembership, Vote};
+use crate::types::{ClusterId, Entry, LeaderId, LogId, Member, Membership, StoredMembership, Vote};
 
 /// For `SnapshotDir::keep`: no leader sends snapshots during a restore, so none waits to be
 /// installed.
@@ -232,17 +232,17 @@ impl Remains {
             .map_err(failed)?;
 
         let first = LogId::new(
-            CommittedLeaderId::new(term, identity.node),
+            LeaderId {
+                term,
+                node_id: identity.node,
+            },
             self.next_index()? + raise,
         );
         let member = Member {
             name: identity.name,
             address,
         };
-        let only = Membership::new(
-            vec![[identity.node].into()],
-            BTreeMap::from([(identity.node, member)]),
-        );
+        let only = Membership::from(BTreeMap::from([(identity.node, member)]));
         self.install_first_snapshot(
             &Position {
                 applied: Some(first),
@@ -282,9 +282,9 @@ impl Remains {
     }
 
     async fn apply(&self, entries: Vec<Entry>) -> Result<(), Error> {
-        let mut machine = StateMachine::new(self.store.clone(), self.snapshots.clone())?;
+        let machine = StateMachine::new(self.store.clone(), self.snapshots.clone())?;
         machine
-            .apply(entries)
+            .apply_entries(entries)
             .await
             .map(drop)
             .map_err(|error| Error::Store(error.to_string()))

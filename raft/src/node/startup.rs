@@ -1,13 +1,16 @@
 //! Starts openraft and the components around it once a replica is a cluster member.
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
 
 use super::housekeeping::Housekeeping;
 use super::replica::Replica;
 use super::running::Running;
 use crate::config::NodeConfig;
 use crate::divergence::{DivergenceDetector, FileCheck, RowComparer};
-use crate::election::{Leadership, PreVote, Voter, probes, send_keep_alives};
+use crate::election::{Leadership, PreVote, Standing, Voter, probes, send_keep_alives};
 use crate::error::Error;
 use crate::membership::cluster_version::VersionUpgrader;
 use crate::membership::floor::FloorCheck;
@@ -26,7 +29,10 @@ use crate::storage::compaction::Compaction;
 use crate::storage::data_dir::{ClusterRecord, read_bootstrap_version};
 use crate::time::deadline::millis;
 use crate::time::leader_lease::LeaderLease;
-use crate::types::Raft;
+use crate::types::{LeaderId, Raft};
+
+/// The length of openraft's own leader lease. `LeaderLease` and `Voter` keep the one that counts.
+const ENDLESS_LEASE: Duration = Duration::from_hours(365 * 24);
 
 impl Replica {
     /// Starts Raft for a cluster whose record is already on disk. The caller holds the lock of
@@ -63,7 +69,7 @@ impl Replica {
             outages: Arc::default(),
             fitness: self.fitness.clone(),
             transfers: self.transfers.clone(),
-            unsynced: self.log.unsynced(),
+            lifecycle: self.lifecycle.clone(),
             heartbeat: self.config.timings.heartbeat,
             lease_time: self.config.timings.election_min,
             applied: self.applied.clone(),
@@ -75,6 +81,10 @@ impl Replica {
 
     async fn start_raft(&self, machine: StateMachine, network: Network) -> Result<Raft, Error> {
         let config = Arc::new(raft_config(&self.config)?);
+        self.log
+            .time_first_sync()
+            .map_err(Error::io("write", self.log.dir()))?;
+
         let raft = Raft::new(self.node_id(), config, network, self.log.clone(), machine).await;
         let raft = raft.map_err(|error| Error::Raft(error.to_string()))?;
         drop(self.raft.set(raft.clone()));
@@ -96,8 +106,11 @@ impl Startup<'_> {
             replica.config.timings.election_min,
             replica.config.timings.election_max,
         );
+        let (standing, watcher) = Standing::watch(&raft);
+        replica.tasks.spawn(watcher);
         let leadership = Arc::new(Leadership::new(
             raft.clone(),
+            standing,
             lease,
             times,
             [replica.leader_term.clone(), replica.serving_term.clone()],
@@ -140,19 +153,9 @@ impl Startup<'_> {
         let housekeeping = self.build_housekeeping(&proposer, &changer, &comparison);
 
         let tasks = &replica.tasks;
-        let heartbeat = replica.config.timings.heartbeat;
-        let unsynced = replica.log.unsynced();
-        let lifecycle = replica.lifecycle.clone();
-        tasks.spawn(
-            async move { lifecycle.report_write_failure("the log", &unsynced.failure().await) },
-        );
         tasks.spawn(batcher);
         tasks.spawn(rounds);
-        tasks.spawn(
-            leadership
-                .clone()
-                .track_term(heartbeat, replica.lifecycle.clone()),
-        );
+        self.spawn_term_tracker();
         tasks.spawn(pre_vote.clone().run_election_timer());
         tasks.spawn(housekeeping.run());
         tasks.spawn(send_keep_alives(
@@ -188,6 +191,33 @@ impl Startup<'_> {
             member_changes,
             comparison,
         }
+    }
+
+    /// The task also reports why openraft has stopped, unless it was asked to.
+    fn spawn_term_tracker(&self) {
+        let replica = self.replica;
+        let tracker = self
+            .leadership
+            .clone()
+            .track_term(replica.config.timings.heartbeat);
+        let metrics = self.raft.metrics();
+        let log = replica.log.clone();
+        let lifecycle = replica.lifecycle.clone();
+
+        replica.tasks.spawn(async move {
+            tracker.await;
+            if lifecycle.is_stopping() {
+                return;
+            }
+
+            if let Some(why) = log.find_write_failure() {
+                lifecycle.report_write_failure("the log", &why);
+            } else if let Err(fatal) = &metrics.borrow_watched().running_state {
+                lifecycle.report_fatal(fatal);
+            } else {
+                lifecycle.report_fatal(&"Raft exited");
+            }
+        });
     }
 
     fn spawn_fitness_tasks(&self, group_commit: &Arc<GroupCommit>) {
@@ -288,7 +318,10 @@ impl Startup<'_> {
                 election_min: replica.config.timings.election_min,
             },
             log: replica.log.clone(),
-            handover: tokio::sync::watch::Sender::default(),
+            handover: tokio::sync::watch::Sender::new(LeaderId {
+                term: 0,
+                node_id: 0,
+            }),
             fitness: replica.fitness.clone(),
             peers: replica.peers.clone(),
             lifecycle: replica.lifecycle.clone(),
@@ -498,15 +531,14 @@ impl Startup<'_> {
 
 fn raft_config(config: &NodeConfig) -> Result<openraft::Config, Error> {
     let timings = &config.timings;
-    let election_min = millis(timings.election_min);
     let config = openraft::Config {
         cluster_name: config.name.clone(),
         heartbeat_interval: millis(timings.heartbeat),
-        // `PreVote` decides when to start an election. openraft uses only the maximum, as the time
-        // for which it rejects votes after contact with a leader.
+        // `PreVote` decides when to start an election, also after a restart.
         enable_elect: false,
-        election_timeout_min: election_min,
-        election_timeout_max: election_min + 1,
+        enable_leader_restore: Some(false),
+        election_timeout_min: millis(timings.election_min),
+        election_timeout_max: millis(ENDLESS_LEASE),
         install_snapshot_timeout: millis(timings.snapshot),
         // `LogStore` bounds an append by its bytes.
         max_payload_entries: 4_096,

@@ -1,18 +1,20 @@
 //! Group commit: the leader batches the commands of many callers into one entry.
 //!
-//! openraft syncs one entry at a time. While an entry is in flight, callers queue, and the next
+//! Each entry costs a sync and an RPC. While one is in flight, callers queue, and the next
 //! entry takes as many of their commands as fit. If no entry is in flight, commands are proposed at
 //! once. [`Limits`] bounds the queue.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_statemachine::{Command, Ledger, Millis, Outcome, Rejection, Store, TimeNote, rules};
-use openraft::error::ClientWriteError;
-use openraft::raft::ClientWriteResponse;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::ClientWriteError;
+use openraft::impls::ProgressResponder;
+use openraft::raft::{ClientWriteResponse, ClientWriteResult};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::Limits;
@@ -23,7 +25,7 @@ use crate::time::leader_clock::{
     CLOCK_TOLERANCE, LeaderClock, catch_up_entry_count, wall_clock_ms,
 };
 use crate::time::wall_clock::{find_majority_time, may_lag};
-use crate::types::{Member, NodeId, Proposal, Raft, TypeConfig};
+use crate::types::{Proposal, Raft, TypeConfig};
 
 /// The pause before the voters are asked for the time again, if their answer has left this
 /// replica's wall clock in doubt. Asking delays commands.
@@ -234,15 +236,13 @@ impl QueueSize {
     }
 }
 
-type WriteResult = Result<ClientWriteResponse<TypeConfig>, ClientWriteError<NodeId, Member>>;
+type WriteResult = ClientWriteResult<TypeConfig>;
 
 /// An entry that openraft was given and that is not applied yet.
 struct InFlight {
     callers: Vec<QueuedProposal>,
     /// Its term and its time.
     stamp: (u64, Millis),
-    /// Whether openraft gave the entry to the log. If not, it can never be committed.
-    logged: Arc<AtomicBool>,
 }
 
 /// Whether the ledger's time is in doubt, once the entries of this term are applied.
@@ -317,7 +317,7 @@ impl Batcher {
         self.synchronize_clock().await;
         let callers = self.collect_batch(first);
         let Some(term) = *self.leadership.borrow() else {
-            let leader = self.raft.metrics().borrow().current_leader;
+            let leader = self.raft.metrics().borrow_watched().current_leader;
             return fail_callers(callers, &ProposeError::NotLeader { leader });
         };
         let commands: Vec<&Command> = callers
@@ -334,16 +334,14 @@ impl Batcher {
                 return fail_callers(callers, &ProposeError::Deadline { why });
             }
         };
-        let logged = Arc::new(AtomicBool::new(false));
-        proposal.logged = Some(logged.clone());
         proposal.traces = Traces::merge(callers.iter().map(|caller| &caller.traces));
         let entry = InFlight {
             callers,
             stamp: (term, now),
-            logged,
         };
-        match self.raft.client_write_ff(proposal).await {
-            Ok(answer) => self
+        let (responder, answer) = ProgressResponder::complete_only();
+        match self.raft.client_write_ff(proposal, Some(responder)).await {
+            Ok(()) => self
                 .in_flight
                 .push(Box::pin(async move { (answer.await.ok(), entry) })),
             Err(_stopped) => fail_callers(entry.callers, &ProposeError::Stopping),
@@ -471,7 +469,7 @@ impl Batcher {
     /// If this entry is lost, so are the later ones of its term.
     async fn propose_unawaited(&mut self, time: Millis, commands: &[&Command]) {
         let proposal = Proposal::encode(time, commands).expect("the entry is small");
-        drop(self.raft.client_write_ff(proposal).await);
+        drop(self.raft.client_write_ff(proposal, None).await);
     }
 
     fn matches_wall_clock(&mut self, term: u64) -> bool {
@@ -562,13 +560,10 @@ impl InFlight {
     fn finish(self, result: Option<WriteResult>) {
         let error = match result {
             Some(Ok(response)) => return self.distribute_outcomes(response),
-            Some(Err(ClientWriteError::ForwardToLeader(forward)))
-                if !self.logged.load(Ordering::Acquire) =>
-            {
-                ProposeError::NotLeader {
-                    leader: forward.leader_id,
-                }
-            }
+            // The entry was never in the log. One that was gets `LogEntryDiscarded`.
+            Some(Err(ClientWriteError::ForwardToLeader(forward))) => ProposeError::NotLeader {
+                leader: forward.leader_id,
+            },
             Some(Err(error)) => ProposeError::Unknown {
                 why: error.to_string(),
             },

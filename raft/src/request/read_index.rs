@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::client::with_causes;
 use holdfast_api::raft::v1 as pb;
-use openraft::error::{CheckIsLeaderError, RaftError};
+use openraft::LinearizerOption;
+use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
 
@@ -19,7 +20,7 @@ use crate::network::Peers;
 use crate::network::members::Members;
 use crate::storage::applied::Applied;
 use crate::time::deadline::{millis, pause_before_retry};
-use crate::types::{Member, NodeId, Raft};
+use crate::types::{Raft, TypeConfig};
 
 #[derive(Debug)]
 pub(crate) struct ReadIndex {
@@ -36,7 +37,7 @@ enum RoundError {
     #[error("leadership is being transferred")]
     Transferring,
     #[error(transparent)]
-    Unconfirmed(Box<RaftError<NodeId, CheckIsLeaderError<NodeId, Member>>>),
+    Unconfirmed(Box<RaftError<TypeConfig, LinearizableReadError<TypeConfig>>>),
     #[error("no leader is known")]
     NoLeader,
     #[error(transparent)]
@@ -148,12 +149,15 @@ impl ReadIndexRounds {
             .check_floor()
             .map_err(|why| RoundError::Refused { why })?;
 
-        let (index, _) = self
+        // No earlier acknowledgement counts, so this sends a round of heartbeats.
+        let round =
+            LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(self.heartbeat * 2);
+        let confirmed = self
             .raft
-            .get_read_log_id()
+            .get_read_linearizer(round)
             .await
             .map_err(|error| RoundError::Unconfirmed(Box::new(error)))?;
-        Ok(index.map_or(0, |id| id.index))
+        Ok(confirmed.read_log_id().index())
     }
 
     async fn request_from_leader(&self) -> Answer {

@@ -1,21 +1,17 @@
 //! Takes a snapshot without blocking the application of entries.
 
-#![allow(
-    clippy::result_large_err,
-    reason = "openraft's errors are returned as it wants them"
-)]
-
+use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
 use holdfast_statemachine::{Store, StoreError};
-use openraft::{RaftSnapshotBuilder, Snapshot};
+use openraft::RaftSnapshotBuilder;
 
-use super::directory::{SnapshotDir, to_raft_meta};
+use super::directory::{SnapshotDir, name_snapshot, to_raft_meta};
 use crate::error::Error;
 use crate::storage::applied::Position;
 use crate::telemetry::Telemetry;
-use crate::types::{SnapshotFile, SnapshotMeta, StorageError, TypeConfig};
+use crate::types::{Snapshot, SnapshotFile, SnapshotMeta, TypeConfig};
 
 /// Takes a snapshot while entries go on being applied.
 #[derive(Clone, Debug)]
@@ -28,7 +24,7 @@ pub struct SnapshotBuilder {
 impl SnapshotBuilder {
     /// The snapshot holds the rows as they are when the scan begins. The store keeps the old values
     /// of rows that change meanwhile, up to a bound, and beyond that bound another scan begins.
-    pub(crate) fn build(&self) -> Result<(SnapshotMeta, SnapshotFile), Error> {
+    fn build(&self) -> Result<(SnapshotMeta, SnapshotFile), Error> {
         let part = self.snapshots.new_part_file();
         let began = Instant::now();
 
@@ -39,7 +35,7 @@ impl SnapshotBuilder {
                     let file =
                         self.snapshots
                             .keep(&part, &meta, meta.last_log_id.map(|id| id.index))?;
-                    tracing::info!(snapshot = meta.snapshot_id, "took a snapshot");
+                    tracing::info!(snapshot = name_snapshot(&meta), "took a snapshot");
                     self.telemetry
                         .metrics
                         .snapshot_take
@@ -81,10 +77,12 @@ impl SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = SnapshotFile;
+
     /// Returns the newest snapshot if another one cannot be taken, and never an error. openraft
-    /// 0.9.25 stops permanently if this call fails (`sm::Worker::build_snapshot`), and it ignores a
-    /// snapshot that is not newer than the one it knows (`Engine::finish_building_snapshot`).
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
+    /// stops permanently if this call fails (`sm::Worker::build_snapshot`), and it ignores a
+    /// snapshot that is not newer than the one it knows (`Engine::on_building_snapshot_done`).
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let builder = self.clone();
         let built = tokio::task::spawn_blocking(move || builder.build()).await;
         let built = built
@@ -97,7 +95,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         });
         Ok(Snapshot {
             meta,
-            snapshot: Box::new(file),
+            snapshot: file,
         })
     }
 }

@@ -112,7 +112,7 @@ impl SnapshotDir {
     ) -> Result<SnapshotFile, Error> {
         let path = self
             .dir
-            .join(format!("{}.{COMPLETE_EXTENSION}", meta.snapshot_id));
+            .join(format!("{}.{COMPLETE_EXTENSION}", name_snapshot(meta)));
         let _keeping = self.keeping.lock();
 
         // The name must survive a power cut before older snapshots are removed, or the log is
@@ -181,8 +181,8 @@ pub(super) fn read_verified(path: &Path, place: &str) -> Result<SnapshotInfo, Er
 
 /// Reads a snapshot again that its receiver refused, and sets the file aside if it is broken.
 ///
-/// `SnapshotDir::newest` still returns that snapshot until another one is taken. openraft 0.9.25
-/// stops permanently if a leader has no snapshot to send (`ReplicationCore::stream_snapshot`), but
+/// `SnapshotDir::newest` still returns that snapshot until another one is taken. openraft
+/// stops permanently if a leader has no snapshot to send (`SnapshotTransmitter`), but
 /// not if the snapshot's file cannot be opened.
 pub(crate) fn set_aside_if_broken(file: &SnapshotFile) -> Result<(), Error> {
     match snapshot::verify(&file.path) {
@@ -199,16 +199,20 @@ fn set_aside(path: &Path, why: &dyn std::fmt::Display) -> Result<(), Error> {
         .map_err(Error::io("rename", path))
 }
 
-/// Converts a snapshot's metadata to openraft's type. Snapshot IDs sort by last index.
+/// Converts a snapshot's metadata to openraft's type.
 pub(crate) fn to_raft_meta(info: &SnapshotInfo) -> Result<SnapshotMeta, Error> {
     let position = Position::decode(info.meta.position.as_deref())?;
-    let last_log_id = position.applied;
-    let (term, index) = last_log_id.map_or((0, 0), |id| (id.leader_id.term, id.index));
     Ok(SnapshotMeta {
-        last_log_id,
+        last_log_id: position.applied,
         last_membership: position.membership,
-        snapshot_id: format!("{index:020}-{term:010}"),
     })
+}
+
+/// The name of a snapshot's file. Names sort by last index.
+pub(crate) fn name_snapshot(meta: &SnapshotMeta) -> String {
+    let last = meta.last_log_id;
+    let (term, index) = last.map_or((0, 0), |id| (id.leader_id.term, id.index));
+    format!("{index:020}-{term:010}")
 }
 
 /// The last index in a snapshot, by the name of its file.
@@ -228,9 +232,8 @@ fn list_sorted(dir: &Path) -> Result<Vec<PathBuf>, Error> {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
+    use crate::stored::Stored;
     use crate::types::LogId;
 
     #[test]
@@ -241,8 +244,7 @@ mod tests {
             let part = snapshots.new_part_file();
             std::fs::write(&part.path, b"").expect("it is written");
             let meta = SnapshotMeta {
-                last_log_id: Some(LogId::new(CommittedLeaderId::new(1, 1), index)),
-                snapshot_id: format!("{index:020}-{:010}", 1),
+                last_log_id: Some(LogId::from_layout((1, 1, index))),
                 ..SnapshotMeta::default()
             };
             snapshots.keep(&part, &meta, applied).expect("it is kept");

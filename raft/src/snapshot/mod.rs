@@ -16,6 +16,8 @@ mod transfers;
 
 pub(crate) use builder::SnapshotBuilder;
 pub use contents::Contents;
-pub(crate) use directory::{SnapshotDir, set_aside_if_broken, to_raft_meta, verify_snapshot};
+pub(crate) use directory::{
+    SnapshotDir, name_snapshot, set_aside_if_broken, to_raft_meta, verify_snapshot,
+};
 pub(crate) use schedule::{ScheduleInputs, SnapshotSchedule};
 pub(crate) use transfers::SnapshotTransfers;

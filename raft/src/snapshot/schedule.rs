@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
 use super::directory::SnapshotDir;
@@ -30,7 +31,7 @@ pub(crate) struct ScheduleInputs {
     pub(crate) disk: DataDisk,
 }
 
-/// Decides when a snapshot is taken and how far the log is purged. openraft 0.9.25 does neither by
+/// Decides when a snapshot is taken and how far the log is purged. openraft does neither by
 /// itself, because `Config::snapshot_policy` and `Config::max_in_snapshot_log_to_keep` disable
 /// both.
 pub(crate) struct SnapshotSchedule {
@@ -119,7 +120,7 @@ impl SnapshotSchedule {
         let kept = newest.index.saturating_sub(self.policy.keep_entries);
         let needed = {
             let metrics = raft.data_metrics();
-            let metrics = metrics.borrow();
+            let metrics = metrics.borrow_watched();
             let matched =
                 |node: NodeId| metrics.replication.as_ref()?.get(&node)?.map(|id| id.index);
             transfers.purge_limit(

@@ -1,35 +1,32 @@
 //! openraft's state machine: applies entries to the ledger, and installs snapshots.
 
-#![allow(
-    clippy::result_large_err,
-    reason = "openraft's errors are returned as it wants them"
-)]
-
 mod debug_log;
 mod recency;
 pub(crate) mod store_writer;
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::{Stream, TryStreamExt};
 use holdfast_statemachine::rules;
 use holdfast_statemachine::store::{Operation, Options};
 use holdfast_statemachine::{self as ledger, Millis, Store};
-use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, OptionalSend, Snapshot, StorageIOError};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub(crate) use self::recency::Recency;
 use crate::divergence::{Checkpoints, Marks};
 use crate::error::Error;
-use crate::snapshot::{SnapshotBuilder, SnapshotDir};
+use crate::snapshot::{SnapshotBuilder, SnapshotDir, name_snapshot};
 use crate::storage::applied::{Applied, Position};
 use crate::storage::delays::DiskDelays;
 use crate::telemetry::Telemetry;
 use crate::types::{
-    Entry, LogId, Proposal, Reply, SnapshotFile, SnapshotMeta, StorageError, StoredMembership,
+    Entry, LogId, Payload, Proposal, Reply, Snapshot, SnapshotFile, SnapshotMeta, StoredMembership,
     TypeConfig,
 };
 
@@ -128,10 +125,30 @@ impl StateMachine {
     pub(crate) fn marks(&self) -> Arc<Marks> {
         self.applier.lock().marks.clone()
     }
+
+    /// Returns a reply for each entry.
+    pub(crate) async fn apply_entries(&self, entries: Vec<Entry>) -> io::Result<Vec<Reply>> {
+        self.delays
+            .wait(Operation::WriteStore, self.store.operations())
+            .await;
+
+        let applier = self.applier.clone();
+        // A large entry would block the runtime's other tasks for too long.
+        let working = tokio::task::spawn_blocking(move || {
+            let mut applier = applier.lock();
+            let replies = entries
+                .into_iter()
+                .map(|entry| applier.apply_entry(entry))
+                .collect::<io::Result<Vec<_>>>()?;
+            applier.publish_applied();
+            Ok(replies)
+        });
+        working.await?
+    }
 }
 
 impl Applier {
-    fn apply_entry(&mut self, entry: Entry) -> Result<Reply, StorageError> {
+    fn apply_entry(&mut self, entry: Entry) -> io::Result<Reply> {
         let id = entry.log_id;
         self.position.applied = Some(id);
         let reply = self.apply_payload(id, entry.payload)?;
@@ -140,30 +157,24 @@ impl Applier {
         Ok(reply)
     }
 
-    fn apply_payload(
-        &mut self,
-        id: LogId,
-        payload: EntryPayload<TypeConfig>,
-    ) -> Result<Reply, StorageError> {
+    fn apply_payload(&mut self, id: LogId, payload: Payload) -> io::Result<Reply> {
         match payload {
             // Each leader begins its term with one.
             EntryPayload::Blank => {
                 self.telemetry.metrics.leader_changes.inc();
-                self.advance_position(id)
+                self.advance_position()
             }
             EntryPayload::Membership(membership) => {
                 tracing::info!(index = id.index, ?membership, "membership changed");
                 self.position.membership = StoredMembership::new(Some(id), membership);
-                let reply = self.advance_position(id)?;
+                let reply = self.advance_position()?;
                 // A replica that is removed while it is down notices that only if its store says
                 // that it was a member.
-                self.store
-                    .flush()
-                    .map_err(|error| StorageIOError::apply(id, &error))?;
+                self.store.flush().map_err(io::Error::other)?;
                 Ok(reply)
             }
             EntryPayload::Normal(proposal) if proposal.is_mark() => {
-                let reply = self.advance_position(id)?;
+                let reply = self.advance_position()?;
                 self.marks.record(id.index, self.store.begin_snapshot());
                 Ok(reply)
             }
@@ -171,33 +182,29 @@ impl Applier {
         }
     }
 
-    fn encoded_position(&self) -> Result<Vec<u8>, StorageError> {
-        self.position
-            .encode()
-            .map_err(|error| StorageIOError::write_state_machine(&error).into())
+    fn encoded_position(&self) -> io::Result<Vec<u8>> {
+        self.position.encode().map_err(io::Error::other)
     }
 
     /// Moves the position past an entry that changes no row.
-    fn advance_position(&self, id: LogId) -> Result<Reply, StorageError> {
+    fn advance_position(&self) -> io::Result<Reply> {
         let position = self.encoded_position()?;
-        self.store
-            .advance(&position)
-            .map_err(|error| StorageIOError::apply(id, &error))?;
+        self.store.advance(&position).map_err(io::Error::other)?;
         Ok(Reply::default())
     }
 
-    fn apply_proposal(&mut self, id: LogId, proposal: &Proposal) -> Result<Reply, StorageError> {
+    fn apply_proposal(&mut self, id: LogId, proposal: &Proposal) -> io::Result<Reply> {
         let index = id.index;
         let term = id.leader_id.term;
         self.telemetry.traced.record_step(index, "commit", None);
         let began = Instant::now();
         let decoded = proposal.decode();
-        let (proposed_at, commands) = decoded
-            .map_err(|error| StorageIOError::apply(id, &Error::undecodable_entry(index, error)))?;
+        let (proposed_at, commands) =
+            decoded.map_err(|error| io::Error::other(Error::undecodable_entry(index, error)))?;
         if let Some(found) = rules::beyond(term, &commands) {
-            return Err(
-                StorageIOError::apply(id, &Error::unsupported_entry_version(index, found)).into(),
-            );
+            return Err(io::Error::other(Error::unsupported_entry_version(
+                index, found,
+            )));
         }
         let entry = ledger::Entry {
             index,
@@ -209,7 +216,7 @@ impl Applier {
         let applied = self
             .store
             .apply(&entry, &position)
-            .map_err(|error| StorageIOError::apply(id, &error))?;
+            .map_err(io::Error::other)?;
         self.telemetry
             .metrics
             .record_applied(&entry, &applied, began.elapsed());
@@ -251,9 +258,10 @@ impl Applier {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotFile;
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let applier = self.applier.lock();
         Ok((
             applier.position.applied,
@@ -261,29 +269,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         ))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Reply>, StorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
-        self.delays
-            .wait(Operation::WriteStore, self.store.operations())
-            .await;
-        let applier = self.applier.clone();
-        // A large entry would block the runtime's other tasks for too long.
-        let working = tokio::task::spawn_blocking(move || {
-            let mut applier = applier.lock();
-            let replies = entries
-                .into_iter()
-                .map(|entry| applier.apply_entry(entry))
-                .collect::<Result<Vec<_>, _>>()?;
-            applier.publish_applied();
-            Ok(replies)
-        });
-        working
-            .await
-            .map_err(|panicked| StorageIOError::write_state_machine(&panicked))?
+        let (entries, responders): (Vec<_>, Vec<_>) = entries.try_collect().await?;
+        let replies = self.apply_entries(entries).await?;
+
+        for (responder, reply) in responders.into_iter().zip(replies) {
+            if let Some(responder) = responder {
+                responder.send(reply);
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -294,36 +292,31 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
-        Ok(Box::new(self.snapshots.new_part_file()))
-    }
-
     /// Replaces the ledger by a snapshot whose file is synced and has its final name already.
     ///
-    /// openraft 0.9.25 orders this call and purges the log up to the snapshot without waiting for
-    /// it (`FollowingHandler::install_full_snapshot`). A replica that ends in between needs the
-    /// file at its next start.
+    /// openraft then purges the log up to the snapshot. The store may not survive a power cut, and
+    /// the next start installs the file again.
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        snapshot: Box<SnapshotFile>,
-    ) -> Result<(), StorageError> {
-        let failed = |error: Error| StorageIOError::write_snapshot(Some(meta.signature()), &error);
-        tracing::info!(snapshot = meta.snapshot_id, "installing a snapshot");
+        snapshot: SnapshotFile,
+    ) -> io::Result<()> {
+        tracing::info!(snapshot = name_snapshot(meta), "installing a snapshot");
         let store = self.store.clone();
-        let path = snapshot.path.clone();
         let began = Instant::now();
-        let installed = tokio::task::spawn_blocking(move || store.install(&path)).await;
-        let installed = installed.map_err(|error| failed(Error::Store(error.to_string())))?;
-        installed
-            .map_err(|error| failed(Error::from_store_error("the leader's snapshot", error)))?;
+        let installed = tokio::task::spawn_blocking(move || store.install(&snapshot.path)).await?;
+        installed.map_err(|error| {
+            io::Error::other(Error::from_store_error("the leader's snapshot", error))
+        })?;
+
         let mut applier = self.applier.lock();
         applier
             .telemetry
             .metrics
             .snapshot_install
             .observe(began.elapsed().as_secs_f64());
-        applier.position = Position::decode(self.store.position().as_deref()).map_err(failed)?;
+        applier.position =
+            Position::decode(self.store.position().as_deref()).map_err(io::Error::other)?;
         tracing::info!(
             index = applier.position.applied.map(|id| id.index),
             "installed a snapshot"
@@ -332,42 +325,40 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         Ok(self.snapshots.newest().map(|(meta, file)| Snapshot {
             meta,
-            snapshot: Box::new(file),
+            snapshot: file,
         }))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
+    use crate::stored::Stored;
 
     #[tokio::test]
     async fn only_an_entry_with_a_time_is_compared_with_the_clock() {
         let dir = tempfile::tempdir().expect("a directory");
-        let mut machine =
-            StateMachine::open(&dir.path().join("ledger"), &dir.path().join("snapshots"))
-                .expect("opens");
+        let machine = StateMachine::open(&dir.path().join("ledger"), &dir.path().join("snapshots"))
+            .expect("opens");
         let entry = |index, payload| Entry {
-            log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
+            log_id: LogId::from_layout((1, 1, index)),
             payload,
         };
         let applied = machine.subscribe_applied();
         let timed = Proposal::encode(1_000, &[]).expect("encodes");
         machine
-            .apply([entry(1, EntryPayload::Normal(timed))])
+            .apply_entries(vec![entry(1, EntryPayload::Normal(timed))])
             .await
             .expect("applies");
         let stamped = applied.borrow().stamped.expect("it has a time");
-        let untimed = [
+        let untimed = vec![
             entry(2, EntryPayload::Blank),
             entry(3, EntryPayload::Normal(Proposal::comparison_mark())),
         ];
-        machine.apply(untimed).await.expect("applies");
+        machine.apply_entries(untimed).await.expect("applies");
         assert_eq!(applied.borrow().stamped, Some(stamped));
     }
 }

@@ -2,24 +2,42 @@
 
 use std::time::Instant;
 
-use holdfast_statemachine::codec::{self, CodecError, Kind};
+use holdfast_statemachine::codec::{CodecError, Kind};
 use holdfast_statemachine::rules::Rules;
 use holdfast_statemachine::store::Meta;
 use holdfast_statemachine::{Millis, Revision};
-use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::stored::Stored;
 use crate::time::deadline::millis;
 use crate::time::leader_clock::{CLOCK_JUMP_MAX, follow_wall_clock, wall_clock_ms};
 use crate::types::{LogId, StoredMembership};
 
 /// The position in the log that the ledger's store keeps with each entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Position {
     /// The last entry applied.
     pub(crate) applied: Option<LogId>,
     /// The membership in effect there.
     pub(crate) membership: StoredMembership,
+}
+
+impl Stored for Position {
+    type Layout = (
+        <Option<LogId> as Stored>::Layout,
+        <StoredMembership as Stored>::Layout,
+    );
+
+    fn to_layout(&self) -> Self::Layout {
+        (self.applied.to_layout(), self.membership.to_layout())
+    }
+
+    fn from_layout((applied, membership): Self::Layout) -> Position {
+        Position {
+            applied: Stored::from_layout(applied),
+            membership: Stored::from_layout(membership),
+        }
+    }
 }
 
 impl Position {
@@ -28,7 +46,7 @@ impl Position {
         let Some(bytes) = bytes else {
             return Ok(Position::default());
         };
-        codec::decode(Kind::Position, bytes).map_err(|error| match error {
+        Position::decode_as(Kind::Position, bytes).map_err(|error| match error {
             newer if newer.is_newer() => Error::NewerFormat {
                 place: "the ledger's applied position".to_owned(),
                 source: newer,
@@ -38,7 +56,7 @@ impl Position {
     }
 
     pub(crate) fn encode(&self) -> Result<Vec<u8>, CodecError> {
-        codec::encode(Kind::Position, self)
+        self.encode_as(Kind::Position)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The leader lease: the period in which no other replica can have been elected.
 //!
-//! In openraft 0.9.25 an isolated leader never steps down: `RaftCore::handle_tick_election` returns
-//! at once on a leader. So this replica records the *send* time of each append that a voter
+//! openraft's own lease knows no keep-alives, so slow disks would end it. This replica therefore
+//! records the *send* time of each append that a voter
 //! acknowledges. That voter votes for no other replica until the minimum election timeout after
 //! that time.
 
@@ -146,7 +146,7 @@ mod tests {
             .flatten()
             .map(|node| (*node, Member::default()))
             .collect();
-        Membership::new(configs, nodes)
+        Membership::new(configs, nodes).expect("every voter is a member")
     }
 
     #[test]

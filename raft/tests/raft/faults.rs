@@ -249,8 +249,8 @@ async fn follower_that_needs_a_snapshot() -> (Cluster, String, String) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: .ci/run runs it"]
 async fn a_replica_starts_wherever_the_installation_of_a_snapshot_ended() {
+    use holdfast_raft::types::{LeaderId, LogId};
     use openraft::storage::RaftLogStorage;
-    use openraft::{CommittedLeaderId, LogId};
     for step in ["received", "kept", "purged", "half installed"] {
         let (mut cluster, leader, follower) = follower_that_needs_a_snapshot().await;
         let status = cluster.node(&leader).status().await;
@@ -267,9 +267,15 @@ async fn a_replica_starts_wherever_the_installation_of_a_snapshot_ended() {
         if step == "purged" || step == "half installed" {
             let mut log = LogStore::open(&data.join("log"), &data.join("log-used"), &follower)
                 .expect("the file is sound");
-            log.purge(LogId::new(CommittedLeaderId::new(status.term, node), index))
-                .await
-                .expect("the log is purged");
+            log.purge(LogId::new(
+                LeaderId {
+                    term: status.term,
+                    node_id: node,
+                },
+                index,
+            ))
+            .await
+            .expect("the log is purged");
         }
         if step == "half installed" {
             wipe(&data.join("ledger"));

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use holdfast_raft::log::LogStore;
-use holdfast_raft::types::{Member, Proposal, TypeConfig};
+use holdfast_raft::types::{Entry, LeaderId, LogId, Member, Membership, Proposal, Vote};
+use openraft::EntryPayload;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
-use openraft::{CommittedLeaderId, Entry, EntryPayload, LogId, Membership, Vote};
 
 use crate::cluster::{Cluster, put_node, soon};
 
@@ -64,8 +64,14 @@ async fn the_log_is_written_as_documented() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut log = LogStore::open(&dir.path().join("log"), &dir.path().join("log-used"), "a")
         .expect("a new log opens");
-    let entry = |index, payload| Entry::<TypeConfig> {
-        log_id: LogId::new(CommittedLeaderId::new(3, 7), index),
+    let entry = |index, payload| Entry {
+        log_id: LogId::new(
+            LeaderId {
+                term: 3,
+                node_id: 7,
+            },
+            index,
+        ),
         payload,
     };
     let member = Member {
@@ -77,7 +83,7 @@ async fn the_log_is_written_as_documented() {
     log.save_vote(&Vote::new_committed(3, 7))
         .await
         .expect("the write succeeds");
-    let membership = EntryPayload::Membership(Membership::new(vec![[7].into()], nodes.clone()));
+    let membership = EntryPayload::Membership(Membership::from(nodes.clone()));
     log.blocking_append([entry(0, membership)])
         .await
         .expect("the write succeeds");
@@ -88,12 +94,24 @@ async fn the_log_is_written_as_documented() {
     log.blocking_append([entry(2, proposal)])
         .await
         .expect("the write succeeds");
-    log.truncate(LogId::new(CommittedLeaderId::new(3, 7), 2))
-        .await
-        .expect("the write succeeds");
-    log.purge(LogId::new(CommittedLeaderId::new(3, 7), 0))
-        .await
-        .expect("the write succeeds");
+    log.truncate_after(Some(LogId::new(
+        LeaderId {
+            term: 3,
+            node_id: 7,
+        },
+        1,
+    )))
+    .await
+    .expect("the write succeeds");
+    log.purge(LogId::new(
+        LeaderId {
+            term: 3,
+            node_id: 7,
+        },
+        0,
+    ))
+    .await
+    .expect("the write succeeds");
     drop(log);
 
     let one = 1_u64.to_le_bytes();
@@ -171,8 +189,8 @@ async fn a_data_directory_is_written_as_documented() {
         &index.to_le_bytes(),
     ]
     .concat();
-    // The cluster is formed by entry 0, which no leader has proposed.
-    position.extend([&[1][..], &[0; 24]].concat());
+    // The first member forms the cluster with entry 0, in term 0.
+    position.extend([&[1][..], &[0; 8], &node.id().to_le_bytes(), &[0; 8]].concat());
     position.extend([1_u64.to_le_bytes(), 3_u64.to_le_bytes()].concat());
     position.extend(founders.keys().flat_map(|node| node.to_le_bytes()));
     position.extend(members(&founders));

@@ -6,19 +6,25 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use holdfast_raft::Error;
 use holdfast_raft::log::LogStore;
-use holdfast_raft::types::{Proposal, TypeConfig};
+use holdfast_raft::types::{Entry, LeaderId, LogId, Proposal, Vote};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
-use openraft::{CommittedLeaderId, Entry, EntryPayload, LogId, RaftLogReader, Vote};
+use openraft::{EntryPayload, RaftLogReader};
 
 fn open(dir: &Path) -> Result<LogStore, Error> {
     LogStore::open(&dir.join("log"), &dir.join("log-used"), "a")
 }
 
-fn entry(index: u64) -> Entry<TypeConfig> {
+fn entry(index: u64) -> Entry {
     let text = format!("what entry {index} holds");
     let payload = EntryPayload::Normal(Proposal::from(Bytes::from(text)));
     Entry {
-        log_id: LogId::new(CommittedLeaderId::new(1, 7), index),
+        log_id: LogId::new(
+            LeaderId {
+                term: 1,
+                node_id: 7,
+            },
+            index,
+        ),
         payload,
     }
 }
@@ -28,7 +34,7 @@ async fn texts(log: &mut LogStore) -> Vec<String> {
         .try_get_log_entries(0..)
         .await
         .expect("the read succeeds");
-    let text = |entry: &Entry<TypeConfig>| match &entry.payload {
+    let text = |entry: &Entry| match &entry.payload {
         EntryPayload::Normal(proposal) => {
             String::from_utf8(Vec::from(proposal.clone())).expect("the payload is text")
         }
@@ -213,33 +219,19 @@ async fn damage_before_the_last_record_is_refused() {
 }
 
 #[tokio::test]
-async fn a_vote_is_never_read_as_committed() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let mut log = open(dir.path()).expect("the log opens");
-    log.save_vote(&Vote::new_committed(3, 7))
-        .await
-        .expect("the vote is saved");
-    drop(log);
-    let vote = open(dir.path())
-        .expect("the log opens")
-        .read_vote()
-        .await
-        .expect("the read succeeds");
-    assert_eq!(
-        vote,
-        Some(Vote::new(3, 7)),
-        "the vote is kept, the leadership is not"
-    );
-}
-
-#[tokio::test]
 async fn reads_for_a_peer_are_bounded() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut log = open(dir.path()).expect("a new log opens");
     let megabyte = |index| {
         let payload = EntryPayload::Normal(Proposal::from(Bytes::from(vec![1; 1 << 20])));
         Entry {
-            log_id: LogId::new(CommittedLeaderId::new(1, 7), index),
+            log_id: LogId::new(
+                LeaderId {
+                    term: 1,
+                    node_id: 7,
+                },
+                index,
+            ),
             payload,
         }
     };

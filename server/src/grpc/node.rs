@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::replica::Replica;
 
 const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How often the request for a snapshot is repeated. openraft 0.9.25 drops it while it writes
+/// How often the request for a snapshot is repeated. openraft drops it while it writes
 /// another snapshot, which may be too old (`SnapshotHandler::trigger_snapshot`).
 const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

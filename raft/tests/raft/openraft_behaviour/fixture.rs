@@ -9,27 +9,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_raft::types::{Member, Proposal, Reply, SnapshotFile, TypeConfig};
-use openraft::error::{
-    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
+use futures::{Stream, TryStreamExt};
+use holdfast_raft::types::{
+    Entry, LeaderId, LogId, Member, Membership, Proposal, Reply, Snapshot, SnapshotFile,
+    SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::storage::{LogFlushed, RaftLogStorage, RaftStateMachine};
+use openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::{
-    CommittedLeaderId, Config, Entry, EntryPayload, LogId, LogState, Membership, OptionalSend,
-    Raft, RaftLogReader, RaftMetrics, RaftSnapshotBuilder, Snapshot, SnapshotMeta, SnapshotPolicy,
-    StorageError, StorageIOError, StoredMembership, Vote,
+    Config, ConfigError, EntryPayload, LogIdOptionExt, LogState, OptionalSend, RaftLogReader,
+    RaftMetrics, RaftSnapshotBuilder, SnapshotPolicy,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::cluster::soon;
 
-pub type Stored<T> = Result<T, StorageError<u64>>;
-pub type Metrics = RaftMetrics<u64, Member>;
+pub type Stored<T> = io::Result<T>;
+pub type Metrics = RaftMetrics<TypeConfig>;
+pub type Raft = openraft::Raft<TypeConfig, Ledger>;
 
 pub const HEARTBEAT: Duration = Duration::from_millis(20);
 pub const ELECTION: Duration = Duration::from_millis(100);
@@ -37,16 +40,10 @@ pub const ELECTION: Duration = Duration::from_millis(100);
 /// A call that openraft made to its log, its state machine or its network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
-    SaveVote,
     Purge,
-    Install,
     Build,
-    /// Asks a peer for its vote in this term.
-    RequestVote(u64),
-    /// Sends an append to this peer.
-    Append(u64),
-    SendSnapshot,
-    Backoff,
+    /// Sends an append without entries to this peer.
+    EmptyAppend(u64),
 }
 
 /// The state shared by the mock log, ledger and peers: recorded calls, stored data and configured
@@ -65,37 +62,30 @@ pub struct Shared {
 
 #[derive(Default)]
 pub struct StoredLog {
-    pub vote: Option<Vote<u64>>,
-    pub purged: Option<LogId<u64>>,
-    entries: BTreeMap<u64, Entry<TypeConfig>>,
+    pub vote: Option<Vote>,
+    pub purged: Option<LogId>,
+    entries: BTreeMap<u64, Entry>,
     /// The reports that were held back.
-    pub flushed: Vec<LogFlushed<TypeConfig>>,
+    pub flushed: Vec<IOFlushed<TypeConfig>>,
 }
 
 #[derive(Default)]
 pub struct StoredLedger {
-    pub applied: Option<LogId<u64>>,
-    membership: StoredMembership<u64, Member>,
-    snapshot: Option<SnapshotMeta<u64, Member>>,
+    pub applied: Option<LogId>,
+    membership: StoredMembership,
+    snapshot: Option<SnapshotMeta>,
 }
 
-/// How the peers answer appends and snapshots. They always grant their votes.
+/// How the peers answer appends. They always grant their votes, and never answer to a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peers {
     /// They accept everything.
     Follow,
     /// Number 2 accepts everything, and the others never answer.
     OneFollows,
-    /// Number 4 lacks the entries before every append, and never answers to a snapshot.
+    /// Number 4 lacks the entries before every append.
     Lack,
-    /// Number 4 accepts none of the entries from the beginning of the log, and calls that a partial
-    /// success.
-    TakeNothing,
-    /// They never answer.
-    Hang,
     Unreachable,
-    /// Number 4 lacks the entries before every append, and every snapshot to it fails.
-    FailSnapshots,
 }
 
 /// The mock's behaviour when a snapshot is taken.
@@ -164,7 +154,7 @@ impl Shared {
         self.ledger.lock()
     }
 
-    fn current_snapshot(&self) -> Option<Snapshot<TypeConfig>> {
+    fn current_snapshot(&self) -> Option<Snapshot> {
         let meta = self
             .ledger()
             .snapshot
@@ -172,9 +162,9 @@ impl Shared {
             .filter(|_| *self.snapshots.borrow() != Snapshots::Gone)?;
         Some(Snapshot {
             meta,
-            snapshot: Box::new(SnapshotFile {
+            snapshot: SnapshotFile {
                 path: "none".into(),
-            }),
+            },
         })
     }
 }
@@ -186,7 +176,7 @@ impl RaftLogReader<TypeConfig> for Log {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Stored<Vec<Entry<TypeConfig>>> {
+    ) -> Stored<Vec<Entry>> {
         Ok(self
             .0
             .log()
@@ -194,6 +184,10 @@ impl RaftLogReader<TypeConfig> for Log {
             .range(range)
             .map(|(_, entry)| entry.clone())
             .collect())
+    }
+
+    async fn read_vote(&mut self) -> Stored<Option<Vote>> {
+        Ok(self.0.log().vote)
     }
 }
 
@@ -213,19 +207,14 @@ impl RaftLogStorage<TypeConfig> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<u64>) -> Stored<()> {
+    async fn save_vote(&mut self, vote: &Vote) -> Stored<()> {
         self.0.log().vote = Some(*vote);
-        self.0.record(Call::SaveVote);
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Stored<Option<Vote<u64>>> {
-        Ok(self.0.log().vote)
-    }
-
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Stored<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Stored<()>
     where
-        I: IntoIterator<Item = Entry<TypeConfig>> + OptionalSend,
+        I: IntoIterator<Item = Entry> + OptionalSend,
     {
         let mut log = self.0.log();
         log.entries
@@ -233,17 +222,17 @@ impl RaftLogStorage<TypeConfig> for Log {
         if *self.0.holds_back.borrow() {
             log.flushed.push(callback);
         } else {
-            callback.log_io_completed(Ok(()));
+            callback.io_completed(Ok(()));
         }
         Ok(())
     }
 
-    async fn truncate(&mut self, since: LogId<u64>) -> Stored<()> {
-        self.0.log().entries.split_off(&since.index);
+    async fn truncate_after(&mut self, last: Option<LogId>) -> Stored<()> {
+        self.0.log().entries.split_off(&last.next_index());
         Ok(())
     }
 
-    async fn purge(&mut self, upto: LogId<u64>) -> Stored<()> {
+    async fn purge(&mut self, upto: LogId) -> Stored<()> {
         {
             let mut log = self.0.log();
             log.entries = log.entries.split_off(&(upto.index + 1));
@@ -258,87 +247,70 @@ impl RaftLogStorage<TypeConfig> for Log {
 pub struct Ledger(Arc<Shared>);
 
 impl RaftSnapshotBuilder<TypeConfig> for Ledger {
-    async fn build_snapshot(&mut self) -> Stored<Snapshot<TypeConfig>> {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(&mut self) -> Stored<Snapshot> {
         self.0.record(Call::Build);
         let snapshots = *self.0.snapshots.borrow();
         let mut ledger = self.0.ledger();
         let meta = SnapshotMeta {
             last_log_id: ledger.applied,
             last_membership: ledger.membership.clone(),
-            snapshot_id: format!("{:?}", ledger.applied),
         };
         let meta = match snapshots {
-            Snapshots::Failed => {
-                return Err(StorageIOError::write_snapshot(
-                    None,
-                    &io::Error::other("no space left"),
-                )
-                .into());
-            }
+            Snapshots::Failed => return Err(io::Error::other("no space left")),
             Snapshots::Empty => SnapshotMeta::default(),
             Snapshots::Taken | Snapshots::Gone => meta,
         };
         ledger.snapshot = Some(meta.clone());
         Ok(Snapshot {
             meta,
-            snapshot: Box::new(SnapshotFile {
+            snapshot: SnapshotFile {
                 path: "none".into(),
-            }),
+            },
         })
     }
 }
 
 impl RaftStateMachine<TypeConfig> for Ledger {
+    type SnapshotData = SnapshotFile;
+
     type SnapshotBuilder = Ledger;
 
-    async fn applied_state(
-        &mut self,
-    ) -> Stored<(Option<LogId<u64>>, StoredMembership<u64, Member>)> {
+    async fn applied_state(&mut self) -> Stored<(Option<LogId>, StoredMembership)> {
         let ledger = self.0.ledger();
         Ok((ledger.applied, ledger.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Stored<Vec<Reply>>
+    async fn apply<S>(&mut self, mut entries: S) -> Stored<()>
     where
-        I: IntoIterator<Item = Entry<TypeConfig>> + OptionalSend,
+        S: Stream<Item = Stored<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut ledger = self.0.ledger();
-        let mut replies = Vec::new();
-        for entry in entries {
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let mut ledger = self.0.ledger();
             ledger.applied = Some(entry.log_id);
             if let EntryPayload::Membership(membership) = entry.payload {
                 ledger.membership = StoredMembership::new(Some(entry.log_id), membership);
             }
-            replies.push(Reply::default());
+            if let Some(responder) = responder {
+                responder.send(Reply::default());
+            }
         }
-        Ok(replies)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Ledger {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Stored<Box<SnapshotFile>> {
-        Ok(Box::new(SnapshotFile {
-            path: "none".into(),
-        }))
-    }
-
-    /// Returns only after the log was purged.
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta<u64, Member>,
-        _: Box<SnapshotFile>,
-    ) -> Stored<()> {
-        self.0.record(Call::Install);
-        self.0.called(Call::Purge, 1).await;
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, _: SnapshotFile) -> Stored<()> {
         let mut ledger = self.0.ledger();
         ledger.applied = meta.last_log_id;
         ledger.membership = meta.last_membership.clone();
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Stored<Option<Snapshot<TypeConfig>>> {
+    async fn get_current_snapshot(&mut self) -> Stored<Option<Snapshot>> {
         Ok(self.0.current_snapshot())
     }
 }
@@ -360,76 +332,54 @@ impl RaftNetworkFactory<TypeConfig> for Peer {
     }
 }
 
-pub type Answered<T> = Result<T, RPCError<u64, Member, RaftError<u64>>>;
+pub type Answered<T> = Result<T, RPCError<TypeConfig>>;
 
-impl RaftNetwork<TypeConfig> for Peer {
+impl RaftNetworkV2<TypeConfig> for Peer {
+    type SnapshotData = SnapshotFile;
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Answered<AppendEntriesResponse<u64>> {
-        self.shared.record(Call::Append(self.target));
+    ) -> Answered<AppendResult<TypeConfig>> {
         if let Some(last) = request.entries.last() {
             let mut sent = self.shared.sent.lock();
             sent.insert(self.target, last.log_id.index);
+        } else {
+            self.shared.record(Call::EmptyAppend(self.target));
         }
+
         let peers = *self.shared.peers.borrow();
-        match peers {
-            Peers::OneFollows if self.target == 2 => Ok(AppendEntriesResponse::Success),
-            Peers::Lack | Peers::FailSnapshots | Peers::TakeNothing
-                if self.target == 4 && request.prev_log_id.is_some() =>
-            {
-                Ok(AppendEntriesResponse::Conflict)
+        match (peers, self.target, request.prev_log_id) {
+            (Peers::Lack, 4, Some(log_id)) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+            (Peers::Follow | Peers::Lack, ..) | (Peers::OneFollows, 2, _) => {
+                Ok(Ok(request.last_log_id()))
             }
-            Peers::TakeNothing if self.target == 4 => {
-                // openraft sends the rest at once, and would never let its other tasks run.
-                tokio::time::sleep(HEARTBEAT / 10).await;
-                Ok(AppendEntriesResponse::PartialSuccess(None))
-            }
-            Peers::Follow | Peers::Lack | Peers::FailSnapshots | Peers::TakeNothing => {
-                Ok(AppendEntriesResponse::Success)
-            }
-            Peers::Hang | Peers::OneFollows => pending().await,
-            Peers::Unreachable => Err(RPCError::Unreachable(Unreachable::new(&io::Error::other(
-                "no route to the peer",
-            )))),
+            (Peers::OneFollows, ..) => pending().await,
+            (Peers::Unreachable, ..) => Err(Unreachable::from_string("no route").into()),
         }
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<u64>,
+        request: VoteRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Answered<VoteResponse<u64>> {
-        self.shared
-            .record(Call::RequestVote(request.vote.leader_id.term));
+    ) -> Answered<VoteResponse<TypeConfig>> {
         Ok(VoteResponse::new(request.vote, None, true))
     }
 
     async fn full_snapshot(
         &mut self,
-        vote: Vote<u64>,
-        _: Snapshot<TypeConfig>,
+        _: Vote,
+        _: Snapshot,
         _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
-        self.shared.record(Call::SendSnapshot);
-        let peers = *self.shared.peers.borrow();
-        match peers {
-            Peers::Hang | Peers::OneFollows | Peers::Lack => pending().await,
-            Peers::Unreachable => Err(StreamingError::Unreachable(Unreachable::new(
-                &io::Error::other("no route to the peer"),
-            ))),
-            Peers::FailSnapshots => Err(StreamingError::Network(NetworkError::new(
-                &io::Error::other("the connection broke"),
-            ))),
-            Peers::Follow | Peers::TakeNothing => Ok(SnapshotResponse::new(vote)),
-        }
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        pending().await
     }
 
-    fn backoff(&self) -> Backoff {
-        self.shared.record(Call::Backoff);
-        Backoff::new(std::iter::repeat(HEARTBEAT))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(HEARTBEAT)))
     }
 }
 
@@ -437,8 +387,9 @@ pub fn config() -> Config {
     Config {
         heartbeat_interval: millis(HEARTBEAT),
         election_timeout_min: millis(ELECTION),
-        election_timeout_max: millis(ELECTION) + 1,
+        election_timeout_max: millis(Duration::from_hours(1)),
         enable_elect: false,
+        enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         purge_batch_size: 1,
@@ -450,20 +401,27 @@ pub fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).expect("the time is short")
 }
 
-pub async fn start(shared: &Arc<Shared>, config: Config) -> Raft<TypeConfig> {
+pub async fn try_start(
+    shared: &Arc<Shared>,
+    config: Config,
+) -> Result<Raft, RaftError<TypeConfig, ConfigError>> {
     let config = Arc::new(config.validate().expect("the configuration is valid"));
-    let raft = Raft::new(
+    let network = Peer {
+        shared: shared.clone(),
+        target: 0,
+    };
+    Raft::new(
         1,
         config,
-        Peer {
-            shared: shared.clone(),
-            target: 0,
-        },
+        network,
         Log(shared.clone()),
         Ledger(shared.clone()),
     )
-    .await;
-    raft.expect("openraft starts")
+    .await
+}
+
+pub async fn start(shared: &Arc<Shared>, config: Config) -> Raft {
+    try_start(shared, config).await.expect("openraft starts")
 }
 
 pub fn members() -> BTreeMap<u64, Member> {
@@ -471,12 +429,11 @@ pub fn members() -> BTreeMap<u64, Member> {
 }
 
 /// The elected leader of a cluster of three.
-pub async fn leader(shared: &Arc<Shared>) -> Raft<TypeConfig> {
+pub async fn leader(shared: &Arc<Shared>) -> Raft {
     let raft = start(shared, config()).await;
     raft.initialize(members()).await.expect("the log is empty");
-    raft.trigger().elect().await.expect("openraft is running");
     reaches(&raft, "this replica leads", |metrics| {
-        metrics.current_leader == Some(1)
+        metrics.current_leader == Some(1) && metrics.last_applied.is_some()
     })
     .await;
     raft
@@ -484,32 +441,27 @@ pub async fn leader(shared: &Arc<Shared>) -> Raft<TypeConfig> {
 
 /// Waits until the metrics satisfy a condition.
 pub async fn reaches(
-    raft: &Raft<TypeConfig>,
+    raft: &Raft,
     what: &str,
-    is_there: impl FnMut(&Metrics) -> bool,
+    is_there: impl Fn(&Metrics) -> bool + Send,
 ) -> Metrics {
     let mut metrics = raft.metrics();
-    let there = tokio::time::timeout_at(soon().into(), metrics.wait_for(is_there)).await;
-    let there = there
-        .ok()
-        .and_then(|there| there.ok().map(|metrics| metrics.clone()));
-    there.unwrap_or_else(|| panic!("{what}: {:?}", raft.metrics().borrow()))
+    let there = tokio::time::timeout_at(soon().into(), metrics.wait_until(is_there)).await;
+    let there = there.ok().and_then(Result::ok);
+    there.unwrap_or_else(|| panic!("{what}: {:?}", raft.metrics().borrow_watched()))
 }
 
 /// Whether openraft runs for ten election timeouts, and its metrics do not satisfy a condition
 /// meanwhile.
-pub async fn never_reaches(
-    raft: &Raft<TypeConfig>,
-    is_there: impl FnMut(&Metrics) -> bool,
-) -> bool {
+pub async fn never_reaches(raft: &Raft, is_there: impl Fn(&Metrics) -> bool + Send) -> bool {
     let mut metrics = raft.metrics();
-    tokio::time::timeout(ELECTION * 10, metrics.wait_for(is_there))
+    tokio::time::timeout(ELECTION * 10, metrics.wait_until(is_there))
         .await
         .is_err()
 }
 
-pub fn id(term: u64, index: u64) -> LogId<u64> {
-    LogId::new(CommittedLeaderId::new(term, 2), index)
+pub fn id(term: u64, index: u64) -> LogId {
+    LogId::new(LeaderId { term, node_id: 2 }, index)
 }
 
 /// An append from replica 2, which leads this term.
@@ -519,10 +471,7 @@ pub fn append(
 ) -> AppendEntriesRequest<TypeConfig> {
     let entry = |index| {
         let payload = match index {
-            0 => EntryPayload::Membership(Membership::new(
-                vec![members().into_keys().collect()],
-                members(),
-            )),
+            0 => EntryPayload::Membership(Membership::from(members())),
             _ => EntryPayload::Normal(Proposal::from(Bytes::from_static(b"entry"))),
         };
         Entry {
@@ -544,7 +493,7 @@ pub fn append(
 }
 
 /// Writes this many entries and waits until each is committed.
-pub async fn write(raft: &Raft<TypeConfig>, entries: usize) {
+pub async fn write(raft: &Raft, entries: usize) {
     for _ in 0..entries {
         let writing = raft.client_write(Proposal::from(Bytes::from_static(b"entry")));
         let written = tokio::time::timeout_at(soon().into(), writing).await;

@@ -1,4 +1,4 @@
-//! The behaviour of openraft 0.9.25 that this crate relies on or works around. If a test fails with
+//! The behaviour of openraft that this crate relies on or works around. If a test fails with
 //! a new version of openraft, review the code that it names.
 
 mod fixture;
@@ -6,80 +6,77 @@ mod fixture;
 use std::sync::Arc;
 use std::time::Instant;
 
-use holdfast_raft::types::{Member, SnapshotFile, TypeConfig};
-use openraft::raft::{AppendEntriesResponse, VoteRequest};
-use openraft::{
-    ChangeMembers, Config, Membership, Raft, Snapshot, SnapshotMeta, StoredMembership, Vote,
-};
+use holdfast_raft::types::{Member, Vote};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::raft::VoteRequest;
+use openraft::{ChangeMembers, Config, ServerState};
 
 use self::fixture::{
-    Call, ELECTION, Peers, Shared, Snapshots, append, config, id, leader, members, never_reaches,
-    reaches, start, write,
+    Call, ELECTION, Peers, Raft, Shared, Snapshots, append, config, id, leader, millis,
+    never_reaches, reaches, start, try_start, write,
 };
 use crate::cluster::soon;
 
-/// `Engine::handle_vote_req` honours a leader's lease while the vote for it is committed.
-/// `LogStore::read_vote` returns no vote as committed, so a replica that has just started has to
-/// honour the lease by itself (`PreVote::has_just_started`).
+/// `Engine::handle_vote_req` ignores the lease of a leader that has consented to the election. So
+/// `Voter` alone decides on the lease, on a follower and on the leader.
 #[tokio::test]
-async fn a_leader_lease_is_honoured_while_its_vote_is_committed() {
-    let shared = Shared::new();
-    let raft = start(&shared, config()).await;
-    raft.append_entries(append(1, 0..3))
-        .await
-        .expect("the append succeeds");
-    let ask = || VoteRequest::new(Vote::new(2, 3), Some(id(1, 100)));
-    assert!(
-        !raft
-            .vote(ask())
-            .await
-            .expect("openraft is running")
-            .vote_granted,
-        "it has promised not to vote for another than 2"
-    );
-    raft.shutdown().await.expect("openraft stops");
-    let raft = start(&shared, config()).await;
-    assert!(
-        !raft
-            .vote(ask())
-            .await
-            .expect("openraft is running")
-            .vote_granted,
-        "it keeps the promise after a restart"
-    );
-    raft.shutdown().await.expect("openraft stops");
-    shared.log().vote = Some(Vote::new(1, 2));
-    let raft = start(&shared, config()).await;
-    assert!(
-        raft.vote(ask())
-            .await
-            .expect("openraft is running")
-            .vote_granted
-    );
+async fn a_leaders_consent_overrides_its_lease() {
+    let follower = start(&Shared::new(), config()).await;
+    let appended = follower.append_entries(append(1, 0..3)).await;
+    assert!(matches!(appended, Ok(Ok(_))));
+
+    for raft in [follower, leader(&Shared::new()).await] {
+        let own = raft.with_raft_state(|state| *state.vote_ref()).await;
+        for consent in [None, Some(own.expect("openraft is running"))] {
+            let mut request = VoteRequest::new(Vote::new(9, 3), Some(id(8, 100)));
+            request.leadership_transfer_from = consent;
+            let response = raft.vote(request).await.expect("openraft is running");
+            assert_eq!(response.vote_granted, consent.is_some());
+        }
+    }
 }
 
-/// `Engine::startup` lets a replica that led when it stopped resume leading in the same term. So
-/// `LogStore::read_vote` returns no vote as committed.
+/// openraft's own lease lasts for `Config::election_timeout_max`, and a leader without it takes no
+/// entries. It knows no keep-alives, so `raft_config` makes it endless.
 #[tokio::test]
-async fn a_leader_that_restarts_leads_at_once() {
+async fn a_leader_without_openrafts_lease_refuses_entries() {
+    let shared = Shared::new();
+    let short_lease = Config {
+        election_timeout_max: millis(ELECTION) + 1,
+        ..config()
+    };
+    let raft = start(&shared, short_lease).await;
+    raft.initialize(fixture::members())
+        .await
+        .expect("the log is empty");
+    reaches(&raft, "it leads", |metrics| metrics.last_applied.is_some()).await;
+
+    shared.peers.send_replace(Peers::Unreachable);
+    assert!(never_reaches(&raft, |metrics| metrics.current_leader != Some(1)).await);
+
+    let written = raft.client_write(Vec::new().into()).await;
+    assert!(matches!(
+        written,
+        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))
+    ));
+}
+
+/// The ledger of a restarted leader may lack entries that it has acknowledged, and its log entries
+/// that it has replicated. So it must not resume its term (`Engine::startup`).
+#[tokio::test]
+async fn a_leader_that_restarts_is_a_follower() {
     let shared = Shared::new();
     let raft = leader(&shared).await;
-    let term = raft.metrics().borrow().current_term;
     write(&raft, 1).await;
     raft.shutdown().await.expect("openraft stops");
-    let asked = shared.count(&Call::RequestVote(term + 1));
+
     let raft = start(&shared, config()).await;
-    let metrics = reaches(&raft, "this replica leads", |metrics| {
-        metrics.current_leader == Some(1)
+    reaches(&raft, "it follows", |metrics| {
+        metrics.state == ServerState::Follower
     })
     .await;
-    assert_eq!(
-        (
-            metrics.current_term,
-            shared.count(&Call::RequestVote(term + 1))
-        ),
-        (term, asked)
-    );
+    assert!(never_reaches(&raft, |metrics| metrics.current_leader.is_some()).await);
 }
 
 /// openraft stores a vote before it grants it. So no replica votes twice in a term, whenever it is
@@ -107,45 +104,15 @@ async fn a_vote_is_stored_before_it_is_granted() {
     );
 }
 
-/// `FollowingHandler::install_full_snapshot` purges the log while the snapshot is being installed.
-/// So `PeerService` gives the snapshot its final name before it hands it to openraft.
-#[tokio::test]
-async fn the_log_is_purged_before_a_snapshot_is_installed() {
-    let shared = Shared::new();
-    let raft = start(&shared, config()).await;
-    raft.append_entries(append(1, 0..3))
-        .await
-        .expect("the append succeeds");
-    let membership = Membership::new(vec![members().into_keys().collect()], members());
-    let meta = SnapshotMeta {
-        last_log_id: Some(id(1, 100)),
-        last_membership: StoredMembership::new(Some(id(1, 0)), membership),
-        snapshot_id: "100".to_owned(),
-    };
-    let snapshot = Snapshot {
-        meta,
-        snapshot: Box::new(SnapshotFile {
-            path: "none".into(),
-        }),
-    };
-    // The fixture's ledger waits for the purge before it installs the snapshot.
-    raft.install_full_snapshot(Vote::new_committed(1, 2), snapshot)
-        .await
-        .expect("the snapshot is installed");
-    assert_eq!(
-        (shared.log().purged, shared.ledger().applied),
-        (Some(id(1, 100)), Some(id(1, 100)))
-    );
-}
-
-/// A follower acknowledges entries once the log has reported by `LogFlushed::log_io_completed` that
-/// they are on disk.
+/// A follower acknowledges entries once the log has reported that they are on disk. A heartbeat does
+/// not wait for that.
 #[tokio::test]
 async fn entries_are_acknowledged_once_they_are_on_disk() {
     let shared = Shared::new();
     let raft = start(&shared, config()).await;
     raft.append_entries(append(1, 0..1))
         .await
+        .expect("openraft is running")
         .expect("the append succeeds");
     shared.holds_back.send_replace(true);
     let mut answer = tokio::spawn({
@@ -157,17 +124,15 @@ async fn entries_are_acknowledged_once_they_are_on_disk() {
         assert!(Instant::now() < give_up, "the entries are appended");
         tokio::task::yield_now().await;
     }
+
+    let heartbeat = tokio::time::timeout_at(give_up.into(), raft.append_entries(append(1, [])));
+    assert!(matches!(heartbeat.await, Ok(Ok(Ok(_)))));
     assert!(tokio::time::timeout(ELECTION, &mut answer).await.is_err());
-    shared
-        .log()
-        .flushed
-        .drain(..)
-        .for_each(|flushed| flushed.log_io_completed(Ok(())));
-    let answer = answer
-        .await
-        .expect("no panic")
-        .expect("openraft is running");
-    assert!(matches!(answer, AppendEntriesResponse::Success));
+
+    for flushed in std::mem::take(&mut shared.log().flushed) {
+        flushed.io_completed(Ok(()));
+    }
+    assert!(matches!(answer.await, Ok(Ok(Ok(_)))));
 }
 
 /// A leader counts itself for the quorum only once its own entries are on disk. One other replica
@@ -189,18 +154,25 @@ async fn a_leader_counts_itself_once_its_entries_are_on_disk() {
         .log()
         .flushed
         .drain(..)
-        .for_each(|flushed| flushed.log_io_completed(Ok(())));
+        .for_each(|flushed| flushed.io_completed(Ok(())));
     writing.await.expect("the entry is committed");
 }
 
-/// `RaftCore::handle_tick_election` never ends the term of a leader that reaches no other replica.
-/// So `LeaderLease` ends it.
+/// A quorum need not include the leader, which then applies an entry before its own sync. If the
+/// log has another entry in that place after a restart, openraft does not start. So `Unsynced`
+/// holds the entry back.
 #[tokio::test]
-async fn an_isolated_leader_does_not_step_down() {
+async fn entries_are_applied_before_they_are_on_this_disk() {
     let shared = Shared::new();
     let raft = leader(&shared).await;
-    shared.peers.send_replace(Peers::Unreachable);
-    assert!(never_reaches(&raft, |metrics| metrics.current_leader != Some(1)).await);
+    shared.holds_back.send_replace(true);
+    write(&raft, 1).await;
+    assert_eq!(shared.log().flushed.len(), 1);
+    raft.shutdown().await.expect("openraft stops");
+
+    let applied = shared.ledger().applied.expect("an entry is applied");
+    shared.ledger().applied = Some(id(applied.leader_id.term + 1, applied.index));
+    assert!(try_start(&shared, config()).await.is_err());
 }
 
 /// Without `Config::enable_elect`, openraft does not start an election by itself. So `PreVote`
@@ -214,6 +186,7 @@ async fn without_its_timer_openraft_starts_an_election_only_when_triggered() {
         let raft = start(shared, config()).await;
         raft.append_entries(append(1, 0..3))
             .await
+            .expect("openraft is running")
             .expect("the append succeeds");
         raft.shutdown().await.expect("openraft stops");
     }
@@ -222,6 +195,7 @@ async fn without_its_timer_openraft_starts_an_election_only_when_triggered() {
         &with_timer,
         Config {
             enable_elect: true,
+            election_timeout_max: millis(ELECTION) + 1,
             ..config()
         },
     )
@@ -233,22 +207,23 @@ async fn without_its_timer_openraft_starts_an_election_only_when_triggered() {
     assert!(never_reaches(&silent, |metrics| metrics.current_term > 1).await);
 }
 
-/// `ReplicationCore::send_log_entries` gives up an append that takes longer than a heartbeat, and
-/// sends the same entries again. So `PeerNetwork` sends a large append by a task of its own.
+/// `StreamState::next_range` follows a commit with an append without entries. So `Peer` delays that
+/// one.
 #[tokio::test]
-async fn an_append_times_out_after_a_heartbeat() {
+async fn each_commit_costs_an_append() {
     let shared = Shared::new();
     let raft = leader(&shared).await;
-    write(&raft, 1).await;
-    shared.peers.send_replace(Peers::Hang);
-    let before = shared.count(&Call::Append(2));
-    let writing = tokio::spawn(async move { write(&raft, 1).await });
-    shared.called(Call::Append(2), before + 3).await;
-    writing.abort();
+    raft.runtime_config().heartbeat(false);
+
+    for _ in 0..5 {
+        let before = shared.count(&Call::EmptyAppend(2));
+        write(&raft, 1).await;
+        shared.called(Call::EmptyAppend(2), before + 1).await;
+    }
 }
 
 /// A leader with a snapshot, and a learner that needs it.
-async fn leader_with_a_snapshot_to_send(shared: &Arc<Shared>, peers: Peers) -> Raft<TypeConfig> {
+async fn leader_with_a_snapshot_to_send(shared: &Arc<Shared>, peers: Peers) -> Raft {
     let raft = leader(shared).await;
     write(&raft, 20).await;
     raft.trigger()
@@ -274,41 +249,6 @@ async fn leader_with_a_snapshot_to_send(shared: &Arc<Shared>, peers: Peers) -> R
     raft
 }
 
-/// `ReplicationHandler::send_to_target` sends no heartbeats to a peer that is being sent a
-/// snapshot. So `PeerNetwork` sends them.
-#[tokio::test]
-async fn a_peer_that_is_sent_a_snapshot_is_sent_nothing_else() {
-    let shared = Shared::new();
-    let raft = leader_with_a_snapshot_to_send(&shared, Peers::Lack).await;
-    shared.called(Call::SendSnapshot, 1).await;
-    let before = shared.count(&Call::Append(4));
-    for beat in 1..=10 {
-        let heard = shared.count(&Call::Append(2));
-        raft.trigger()
-            .heartbeat()
-            .await
-            .expect("openraft is running");
-        shared.called(Call::Append(2), heard + 1).await;
-        assert_eq!(
-            shared.count(&Call::Append(4)),
-            before,
-            "at heartbeat {beat}"
-        );
-    }
-}
-
-/// `ReplicationCore::main` waits before it sends again to a peer that was unreachable, and after no
-/// other error. So `PeerNetwork` reports every error of a snapshot transfer as `Unreachable`.
-#[tokio::test]
-async fn openraft_waits_only_after_unreachable() {
-    let shared = Shared::new();
-    let _raft = leader_with_a_snapshot_to_send(&shared, Peers::FailSnapshots).await;
-    shared.called(Call::SendSnapshot, 5).await;
-    assert_eq!(shared.count(&Call::Backoff), 0);
-    shared.peers.send_replace(Peers::Unreachable);
-    shared.called(Call::Backoff, 1).await;
-}
-
 /// `sm::Worker::build_snapshot` stops openraft permanently if a snapshot cannot be taken. So
 /// `SnapshotBuilder` never fails.
 #[tokio::test]
@@ -326,7 +266,7 @@ async fn openraft_stops_if_a_snapshot_cannot_be_taken() {
     .await;
 }
 
-/// `Engine::finish_building_snapshot` ignores a snapshot that is not newer than the one it knows.
+/// `Engine::on_building_snapshot_done` ignores a snapshot that is not newer than the one it knows.
 /// So `SnapshotBuilder` may return an older one if it fails.
 #[tokio::test]
 async fn a_snapshot_that_is_not_newer_is_ignored() {
@@ -344,11 +284,11 @@ async fn a_snapshot_that_is_not_newer_is_ignored() {
             .expect("openraft is running");
         tokio::task::yield_now().await;
     }
-    assert_eq!(raft.metrics().borrow().snapshot, None);
+    assert_eq!(raft.metrics().borrow_watched().snapshot, None);
     write(&raft, 1).await;
 }
 
-/// `ReplicationCore::stream_snapshot` stops openraft permanently if a leader has no snapshot to
+/// `SnapshotTransmitter` stops openraft permanently if a leader has no snapshot to
 /// send. So `SnapshotDir` returns a broken one until there is another.
 #[tokio::test]
 async fn openraft_stops_if_a_leader_has_no_snapshot_to_send() {
@@ -388,32 +328,6 @@ async fn the_log_is_purged_only_on_request() {
     .await;
 }
 
-/// `Raft::add_learner` calls a learner up to date that lacks up to
-/// `Config::replication_lag_threshold` entries, which may be all entries of a short log. So
-/// `MemberChanger` waits until a member has every entry.
-#[tokio::test]
-async fn an_empty_learner_counts_as_up_to_date() {
-    let shared = Shared::new();
-    let raft = leader(&shared).await;
-    write(&raft, 20).await;
-    shared.peers.send_replace(Peers::OneFollows);
-    let adding = tokio::spawn({
-        let raft = raft.clone();
-        async move { raft.add_learner(4, Member::default(), true).await }
-    });
-    let added = tokio::time::timeout_at(soon().into(), adding)
-        .await
-        .expect("openraft does not wait for the learner")
-        .expect("no panic");
-    added.expect("the learner is added");
-    let metrics = raft.metrics().borrow().clone();
-    assert_eq!(
-        metrics.replication.expect("this replica leads")[&4],
-        None,
-        "the learner has never answered"
-    );
-}
-
 /// `ReplicationHandler::append_membership` ends the replication to a member before it has the entry
 /// that removes it. So `RemovalCheck` asks the others.
 #[tokio::test]
@@ -431,72 +345,5 @@ async fn a_member_is_not_sent_the_entry_that_removes_it() {
         shared.last_sent(3) < Some(removed),
         "{:?} of {removed}",
         shared.last_sent(3)
-    );
-}
-
-/// `StorageHelper::get_initial_state` does not install a snapshot that is newer than the ledger. So
-/// `open_store` does. With debug assertions, openraft panics there instead.
-#[tokio::test]
-async fn a_ledger_behind_its_snapshot_is_left_behind() {
-    let shared = Shared::new();
-    let raft = leader(&shared).await;
-    write(&raft, 5).await;
-    raft.trigger()
-        .snapshot()
-        .await
-        .expect("openraft is running");
-    reaches(&raft, "there is a snapshot", |metrics| {
-        metrics.snapshot.is_some()
-    })
-    .await;
-    raft.shutdown().await.expect("openraft stops");
-    shared.ledger().applied = None;
-    let raft = start(&shared, config()).await;
-    never_reaches(&raft, |metrics| metrics.last_applied.is_some()).await;
-    assert_eq!(
-        (shared.count(&Call::Install), shared.ledger().applied),
-        (0, None)
-    );
-}
-
-/// A leader's heartbeats do not renew the lease that binds its own vote
-/// (`VoteHandler::update_vote`). So `LeadershipTransfer` gets its vote for the successor at once,
-/// and `PeerService` gives up the lease with every vote.
-#[tokio::test]
-async fn a_leader_that_is_followed_votes_for_another() {
-    let shared = Shared::new();
-    let raft = leader(&shared).await;
-    let term = raft.metrics().borrow().current_term;
-    let ask = || VoteRequest::new(Vote::new(term + 1, 3), Some(id(term, u64::MAX / 2)));
-    let give_up = soon();
-    while !raft
-        .vote(ask())
-        .await
-        .expect("openraft is running")
-        .vote_granted
-    {
-        assert!(Instant::now() < give_up, "its promise runs out");
-        write(&raft, 1).await;
-    }
-}
-
-/// `ReplicationHandler::update_matching` asserts that a partial success names an entry. So
-/// `PeerNetwork` never answers entries with the answer to an empty append from the beginning of the
-/// log.
-#[tokio::test]
-#[cfg_attr(not(debug_assertions), ignore = "it is a debug assertion")]
-async fn openraft_stops_at_a_partial_success_without_an_entry() {
-    let shared = Shared::new();
-    let raft = leader(&shared).await;
-    write(&raft, 1).await;
-    shared.peers.send_replace(Peers::TakeNothing);
-    drop(raft.add_learner(4, Member::default(), false).await);
-    let mut metrics = raft.metrics();
-    let stopped = metrics.wait_for(|metrics| metrics.running_state.is_err());
-    assert!(
-        tokio::time::timeout_at(soon().into(), stopped)
-            .await
-            .is_ok(),
-        "openraft goes on"
     );
 }
