@@ -196,7 +196,7 @@ impl Campaign<'_> {
         {
             return;
         }
-        // This fails only after openraft has stopped, which `Leadership::track_term` reports.
+        // This fails only after openraft has stopped, which is reported as fatal.
         drop(self.voter.raft.trigger().elect(false).await);
         drop(appending);
 

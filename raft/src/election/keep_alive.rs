@@ -1,8 +1,9 @@
 //! Heartbeats that wait for no disk.
 //!
 //! openraft has one heartbeat in flight to each member, which renews the lease too rarely over a slow
-//! link. It also sends and answers none while its log syncs a vote or begins a file, and a follower
-//! of 0.7.0 answers none while it syncs entries. Slow disks would then end one lease after another.
+//! link. It also sends and answers none while it syncs a vote, begins a log file or installs a
+//! snapshot, and a follower of 0.7.0 answers none while it syncs entries. Slow disks would then end
+//! one lease after another.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

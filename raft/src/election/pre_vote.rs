@@ -186,7 +186,7 @@ impl PreVote {
     }
 
     async fn start_election(&self) {
-        // This fails only after openraft has stopped, which `Leadership::track_term` reports.
+        // This fails only after openraft has stopped, which is reported as fatal.
         drop(self.raft.trigger().elect(false).await);
     }
 

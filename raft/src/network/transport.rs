@@ -177,23 +177,30 @@ impl Peer {
             }
 
             let has_entries = !request.entries.is_empty();
-            let response = self.append_until_closed(request).await;
+            let response = self.append_while_useful(request).await;
             let state = matches!(response, Ok(Ok(_))).then_some((requests, has_entries));
             Some((response, state))
         })
     }
 
-    /// An append has no timeout, so that it arrives over a slow link. openraft waits for it even
-    /// after its shutdown, and keeps the log's files open meanwhile.
-    async fn append_until_closed(&self, request: Append) -> AppendResponse {
+    /// An append has no timeout, so that it arrives over a slow link. But openraft purges nothing
+    /// while a member is being sent an entry that is due (`ReplicationHandler::try_purge_log`), and
+    /// keeps the log's files open after its shutdown until the append ends.
+    async fn append_while_useful(&self, request: Append) -> AppendResponse {
         let kind = AppendKind::from_entries(&request.entries);
-        tokio::select! {
+        let first = request.entries.first().map(|entry| entry.log_id.index);
+        let network = &self.network;
+        let purge = network
+            .transfers
+            .wait_until_due_for_purge(first.unwrap_or(u64::MAX));
+
+        let why = tokio::select! {
             biased;
-            response = self.append(request, kind) => response,
-            () = self.network.lifecycle.wait_until_closed() => {
-                Err(self.to_rpc_error(&Status::unavailable("this replica has stopped")))
-            }
-        }
+            () = purge => "the member needs a snapshot",
+            () = network.lifecycle.wait_until_closed() => "this replica has stopped",
+            response = self.append(request, kind) => return response,
+        };
+        Err(self.to_rpc_error(&Status::unavailable(why)))
     }
 
     async fn append(&self, request: Append, kind: AppendKind) -> AppendResponse {
@@ -408,7 +415,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     type SnapshotData = SnapshotFile;
 
     async fn append_entries(&mut self, request: Append, _: RPCOption) -> AppendResponse {
-        self.append_until_closed(request).await
+        self.append_while_useful(request).await
     }
 
     fn stream_append<S>(

@@ -539,6 +539,9 @@ fn raft_config(config: &NodeConfig) -> Result<openraft::Config, Error> {
         enable_leader_restore: Some(false),
         election_timeout_min: millis(timings.election_min),
         election_timeout_max: millis(ENDLESS_LEASE),
+        // A follower whose disk was reverted gets its entries again. Otherwise the leader would
+        // resend the later ones without a pause, and go on counting those that are lost.
+        allow_log_reversion: Some(true),
         install_snapshot_timeout: millis(timings.snapshot),
         // `LogStore` bounds an append by its bytes.
         max_payload_entries: 4_096,

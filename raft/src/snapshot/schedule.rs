@@ -96,7 +96,7 @@ impl SnapshotSchedule {
         {
             self.last_request = (Some(applied), bytes);
             self.last_request_at = Instant::now();
-            // This fails only after openraft has stopped, which `Leadership::track_term` reports.
+            // This fails only after openraft has stopped, which is reported as fatal.
             drop(self.inputs.raft.trigger().snapshot().await);
         }
     }
@@ -141,8 +141,9 @@ impl SnapshotSchedule {
         ];
         let upto = bounds.into_iter().flatten().min().unwrap_or(0);
         if upto > 0 && log.purged().is_none_or(|purged| purged.index < upto) {
-            // This fails only after openraft has stopped, which `Leadership::track_term` reports.
+            // This fails only after openraft has stopped, which is reported as fatal.
             drop(raft.trigger().purge_log(upto).await);
         }
+        transfers.set_purge_target(upto);
     }
 }

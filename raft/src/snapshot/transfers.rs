@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::types::NodeId;
 
@@ -20,6 +21,8 @@ pub(crate) struct SnapshotTransfers {
     /// For each replica, the last index of its newest snapshot, and the most parts sent of that.
     sent: Mutex<BTreeMap<NodeId, (u64, usize)>>,
     next_number: AtomicU64,
+    /// The index up to which the log is being purged.
+    purge_target: watch::Sender<u64>,
 }
 
 #[derive(Debug)]
@@ -75,6 +78,18 @@ impl SnapshotTransfers {
     /// A value that changes whenever a snapshot for this replica gets further.
     pub(crate) fn find_progress(&self, to: NodeId) -> Option<(u64, usize)> {
         self.sent.lock().get(&to).copied()
+    }
+
+    pub(crate) fn set_purge_target(&self, index: u64) {
+        self.purge_target
+            .send_if_modified(|target| std::mem::replace(target, index) != index);
+    }
+
+    /// Waits until a replica that lacks this entry needs a snapshot.
+    pub(crate) async fn wait_until_due_for_purge(&self, index: u64) {
+        let mut target = self.purge_target.subscribe();
+        // `self` keeps the channel open.
+        drop(target.wait_for(|target| *target >= index.max(1)).await);
     }
 
     /// The index up to which no transfer needs the log.

@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use holdfast_raft::log::LogStore;
-use holdfast_raft::{FreeSpace, Node, NodeConfig, ProposeError};
+use holdfast_raft::{FreeSpace, LogWrites, Node, NodeConfig, ProposeError};
 use holdfast_statemachine::command::{DeleteNode, Grant, Owner};
-use holdfast_statemachine::store::Options;
+use holdfast_statemachine::store::{Operation, Options};
 use holdfast_statemachine::{Action, Command, Entry, PoolKind, Source, Store};
 
 use crate::cluster::{Cluster, Replica, put_node, soon, wipe};
@@ -35,6 +35,58 @@ async fn wait_purged(node: &Node, index: u64) {
         );
         tokio::task::yield_now().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_with_a_slow_disk_does_not_keep_the_leaders_log() {
+    let cluster = Cluster::formed_tuned(3, |config| {
+        eager_snapshots(config);
+        config.snapshots.keep_files = 1;
+        config.log_writes = LogWrites::Awaited {
+            leader_delay: Duration::ZERO,
+        };
+    })
+    .await;
+    let leader = cluster.node(&cluster.leader().await);
+    let slow = cluster.node(&cluster.follower().await);
+    cluster.agree().await;
+    let last = slow.applied_index().expect("entries are applied");
+
+    slow.simulate_disk_delay(Some((Operation::SyncLog, Duration::from_hours(1))));
+    propose(leader, 0, 60).await;
+    wait_purged(leader, last + 10).await;
+
+    slow.simulate_disk_delay(None);
+    cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_whose_disk_was_reverted_catches_up() {
+    let mut cluster = Cluster::formed(3).await;
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let term = cluster.node(&leader).status().await.term;
+    let data = cluster.data_dir(&follower);
+    let image = data.with_extension("image");
+
+    cluster.kill(&follower);
+    let copy = std::process::Command::new("cp")
+        .arg("-a")
+        .args([&data, &image])
+        .status();
+    assert!(copy.expect("cp runs").success());
+    cluster.start(&follower).await;
+    propose(cluster.node(&leader), 0, 5).await;
+    cluster.agree().await;
+
+    cluster.kill(&follower);
+    wipe(&data);
+    fs::rename(&image, &data).expect("the image is there");
+    cluster.start(&follower).await;
+    propose(cluster.node(&leader), 5, 1).await;
+
+    cluster.agree().await;
+    assert_eq!(cluster.node(&leader).status().await.term, term);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
