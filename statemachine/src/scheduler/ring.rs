@@ -219,12 +219,10 @@ impl Ring {
     /// Returns the ring's inconsistencies.
     pub fn check(&self, nodes: &Slab<Node>, capacity: impl Fn(&Node) -> u32) -> Vec<String> {
         let mut wrong = Vec::new();
-        let mut expected: BTreeMap<u32, BTreeMap<&str, u32>> = BTreeMap::new();
+        let mut points: Vec<(u32, &str, u32)> = Vec::new();
         for (seat, member) in self.members.iter() {
             let node = &nodes[member.node];
-            for &point in &node.points {
-                expected.entry(point).or_default().insert(&node.name, seat);
-            }
+            points.extend(node.points.iter().map(|hash| (*hash, &*node.name, seat)));
             if member.load != node.load() || member.room != (node.load() < capacity(node)) {
                 wrong.push(format!(
                     "{} has {} addresses, a ring counts {}",
@@ -253,22 +251,23 @@ impl Ring {
             ));
         }
 
-        let open = |(rank, seat): (usize, &u32)| rank == 0 && self.members[*seat].room;
-        let points = expected.iter().flat_map(|(hash, sharers)| {
-            sharers
-                .values()
-                .enumerate()
-                .map(move |(rank, seat)| (*hash, *seat, open((rank, seat))))
-        });
-        if !self.circle.iter().eq(points) || self.circle.count_inconsistent_buckets() > 0 {
+        // Of the Nodes that share a point, the one with the smallest name owns it.
+        points.sort_unstable();
+        let mut expected = Vec::with_capacity(points.len());
+        let mut owned_by_seat: BTreeMap<u32, usize> = BTreeMap::new();
+        for sharers in points.chunk_by(|a, b| a.0 == b.0) {
+            let (_, _, owner) = sharers[0];
+            *owned_by_seat.entry(owner).or_default() += 1;
+            for &(hash, _, seat) in sharers {
+                expected.push((hash, seat, seat == owner && self.members[seat].room));
+            }
+        }
+        if !self.circle.iter().eq(expected) || self.circle.count_inconsistent_buckets() > 0 {
             wrong.push("the points of a ring are not those of its Nodes".to_owned());
         }
 
         for (seat, member) in self.members.iter() {
-            let owned = expected
-                .values()
-                .filter(|sharers| sharers.values().next() == Some(&seat))
-                .count();
+            let owned = owned_by_seat.get(&seat).copied().unwrap_or(0);
             if owned != member.owned {
                 wrong.push(format!(
                     "{} owns {owned} points, a ring counts {}",
@@ -285,6 +284,22 @@ mod tests {
     use super::*;
     use crate::scheduler::NodeInput;
     use crate::session::Life;
+
+    #[test]
+    fn the_check_of_a_ring_of_5000_nodes_names_only_the_miscounted_one() {
+        let mut nodes = Slab::new();
+        let mut ring = Ring::new(RingKey::default());
+        for i in 0..5_000 {
+            let id = nodes.insert(Node::new(format!("node-{i}").into()));
+            ring.add_node(id, &nodes, true);
+        }
+        ring.members[7].owned = 51;
+
+        assert_eq!(
+            ring.check(&nodes, |_| 1),
+            ["node-7 owns 50 points, a ring counts 51"]
+        );
+    }
 
     /// Asking each Node of a level and walking the circle must find the same one, also behind the
     /// wrap.
