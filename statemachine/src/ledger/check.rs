@@ -117,8 +117,7 @@ impl Ledger {
             }
             Holder::Named { .. } | Holder::Pod { .. } => self
                 .holders()
-                .owner_addresses(&OwnerKey::from_holder(&grant.holder))
-                .any(|of| of == address),
+                .owner_holds(OwnerKey::from_holder(&grant.holder), address),
             Holder::Egress { .. } | Holder::Observed { .. } => true,
         };
         if known && (held || (!self.is_in_effective_ranges(&grant.pool, address) && in_retired)) {

@@ -77,6 +77,10 @@ impl Holders {
         addresses_of(&self.owners, owner.clone())
     }
 
+    pub(in crate::ledger) fn owner_holds(&self, owner: OwnerKey, address: IpAddr) -> bool {
+        self.owners.contains(&(owner, address))
+    }
+
     /// The addresses of all such owners from `first` on. Named owners sort before Pods.
     pub(in crate::ledger) fn owner_addresses_from(
         &self,
