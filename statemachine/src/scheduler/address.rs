@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use crate::Name;
+use crate::command::Selector;
 use crate::row::CreationKey;
 
 /// The scheduler's input for an egress IP.
@@ -47,7 +48,9 @@ pub(super) struct Address {
 #[derive(Clone, Debug)]
 pub(super) struct Pool {
     pub name: Name,
-    /// The ring of its selector. `None` if the pool is not declared.
+    /// `None` if the pool is not declared.
+    pub selector: Option<Selector>,
+    /// The ring of its selector. A declared pool with an address always has one.
     pub ring: Option<u32>,
     /// Its addresses, in an order that must not be visible outside.
     pub addresses: Vec<u32>,

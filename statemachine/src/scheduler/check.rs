@@ -156,11 +156,9 @@ impl Scheduler {
         }
         for (_, pool) in self.pools.iter() {
             let key = pool.ring.map(|ring| &self.rings[ring].key);
-            if key.is_some_and(|key| *key != self.ring_key(&pool.name, &key.selector)) {
-                wrong.push(format!(
-                    "{} has the wrong ring for its exclusions",
-                    pool.name
-                ));
+            let may_lack_ring = key.is_none() && pool.addresses.is_empty();
+            if !may_lack_ring && key != self.ring_key(pool).as_ref() {
+                wrong.push(format!("{} has the wrong ring", pool.name));
             }
         }
     }

@@ -130,13 +130,8 @@ impl Scheduler {
             if count > 0 {
                 self.exclusions.insert(pool.clone(), count);
             }
-            if let Some(ring) = self
-                .pool_ids
-                .get(pool)
-                .and_then(|pool| self.pools[*pool].ring)
-            {
-                let selector = self.rings[ring].key.selector.clone();
-                self.put_pool(pool, &selector);
+            if let Some(&pool) = self.pool_ids.get(pool) {
+                self.update_pool_ring(pool);
             }
         }
     }
@@ -144,15 +139,8 @@ impl Scheduler {
     /// Declares a pool with its selector.
     pub fn put_pool(&mut self, name: &Name, selector: &Selector) {
         let pool = self.intern_pool(name);
-        let key = self.ring_key(name, selector);
-        if self.pools[pool]
-            .ring
-            .is_some_and(|ring| self.rings[ring].key == key)
-        {
-            return;
-        }
-        let ring = self.intern_ring(&key);
-        self.set_pool_ring(pool, Some(ring));
+        self.pools[pool].selector = Some(selector.clone());
+        self.update_pool_ring(pool);
     }
 
     /// Removes a pool.
@@ -160,7 +148,8 @@ impl Scheduler {
         let Some(&pool) = self.pool_ids.get(name) else {
             return;
         };
-        self.set_pool_ring(pool, None);
+        self.pools[pool].selector = None;
+        self.update_pool_ring(pool);
         self.remove_pool_if_unused(pool);
     }
 
@@ -191,6 +180,10 @@ impl Scheduler {
         self.order.insert(order, id);
         self.pools[pool].addresses.push(id);
         self.egresses[egress].addresses.push(id);
+        if self.pools[pool].ring.is_none() {
+            self.update_pool_ring(pool);
+        }
+
         let Some((node, pinned)) = input.at else {
             return self.mark_unassigned(id);
         };
@@ -342,6 +335,22 @@ impl Scheduler {
         }
     }
 
+    /// A ring has 50 points for each Node, so only a pool with an address gets one. The pool keeps
+    /// it without addresses, or an Egress that comes and goes would build it each time.
+    fn update_pool_ring(&mut self, id: u32) {
+        let pool = &self.pools[id];
+        let key = self.ring_key(pool);
+        if key.as_ref() == pool.ring.map(|ring| &self.rings[ring].key) {
+            return;
+        }
+
+        let ring = match key {
+            Some(key) if !pool.addresses.is_empty() => Some(self.intern_ring(&key)),
+            _ => None,
+        };
+        self.set_pool_ring(id, ring);
+    }
+
     fn set_pool_ring(&mut self, id: u32, ring: Option<u32>) {
         self.needs_recompute = true;
         let former = std::mem::replace(&mut self.pools[id].ring, ring);
@@ -380,6 +389,7 @@ impl Scheduler {
         }
         let id = self.pools.insert(Pool {
             name: name.clone(),
+            selector: None,
             ring: None,
             addresses: Vec::new(),
         });
@@ -440,7 +450,7 @@ impl Scheduler {
 
     fn remove_pool_if_unused(&mut self, id: u32) {
         let pool = &self.pools[id];
-        if pool.ring.is_none() && pool.addresses.is_empty() {
+        if pool.selector.is_none() && pool.addresses.is_empty() {
             self.pool_ids.remove(&pool.name);
             self.pools.remove(id);
         }
@@ -458,4 +468,35 @@ impl Scheduler {
             node.unready_in.retain(|ring| *ring != id);
         }
     }
+}
+
+#[test]
+fn a_pool_gets_its_ring_with_its_first_address_and_keeps_it() {
+    let mut scheduler = Scheduler::default();
+    let mut selector = Selector::default();
+    for pool in ["a", "b", "c"].map(Name::from) {
+        selector.match_labels.insert("pool".into(), pool.clone());
+        scheduler.put_pool(&pool, &selector);
+    }
+    assert_eq!(scheduler.rings.len(), 0);
+
+    let ip = IpAddr::from([10, 0, 0, 1]);
+    let created = crate::row::CreationKey {
+        seconds: 0,
+        revision: 0,
+        name: "web".into(),
+    };
+    let input = AddressInput {
+        egress: "web".into(),
+        order: (created, 0),
+        pool: "b".into(),
+        at: None,
+    };
+    scheduler.put_address(ip, input);
+    assert_eq!(scheduler.rings.len(), 1);
+
+    scheduler.remove_address(ip);
+    assert_eq!(scheduler.rings.len(), 1);
+    scheduler.remove_pool("b");
+    assert_eq!(scheduler.rings.len(), 0);
 }

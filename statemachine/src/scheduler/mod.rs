@@ -45,7 +45,6 @@ use self::node::{LARGEST_CAPACITY, Node, RingKey};
 use self::ring::Ring;
 use self::slab::Slab;
 use crate::Name;
-use crate::command::Selector;
 use crate::session::Life;
 use crate::settings::{Policy, Settings};
 
@@ -226,12 +225,13 @@ impl Scheduler {
         &self.pools[self.addresses[address].pool].name
     }
 
-    /// The key of the ring to which a pool with this selector belongs now.
-    fn ring_key(&self, pool: &Name, selector: &Selector) -> RingKey {
-        RingKey {
-            selector: selector.clone(),
-            pool: self.exclusions.contains_key(pool).then(|| pool.clone()),
-        }
+    /// The key of the ring to which a pool belongs now. `None` if the pool is not declared.
+    fn ring_key(&self, pool: &Pool) -> Option<RingKey> {
+        let has_exclusions = self.exclusions.contains_key(&pool.name);
+        Some(RingKey {
+            selector: pool.selector.clone()?,
+            pool: has_exclusions.then(|| pool.name.clone()),
+        })
     }
 
     /// The Nodes that host another address of the same Egress.
