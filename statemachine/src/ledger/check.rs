@@ -405,6 +405,7 @@ impl Ledger {
         let differences = [
             ("free addresses", ours.spaces == theirs.spaces),
             ("addresses by holder", ours.holders == theirs.holders),
+            ("superseded addresses", ours.superseded == theirs.superseded),
             (
                 "previous owners",
                 ours.previous_owners == theirs.previous_owners,

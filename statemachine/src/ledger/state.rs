@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use super::derived::superseded::Superseded;
 use super::derived::waiters::Waiters;
 use super::derived::{Derive, Derived};
 use crate::kinds::{with_key, with_row};
@@ -47,6 +48,11 @@ impl State {
     /// The retry hints, which never affect a result.
     pub(super) fn waiters_mut(&mut self) -> &mut Waiters {
         &mut self.derived.waiters
+    }
+
+    /// For the search hints, which never affect a result.
+    pub(super) fn superseded_mut(&mut self) -> &mut Superseded {
+        &mut self.derived.superseded
     }
 
     pub(super) fn put<R: Derive>(&mut self, mut key: R::Key, row: R) {

@@ -5,7 +5,7 @@
 //! reservation's row ([`Pending`], R18.14), and later entries resume it. `plan` and `retention`
 //! decide what to allocate and release; this module applies those decisions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::Ledger;
@@ -350,30 +350,14 @@ impl Ledger {
             .spec
             .as_ref()
             .is_some_and(|spec| !spec.rolled_out && !spec.pools.is_empty());
-        let Some(holdings) = self
-            .holders()
-            .reservation_holdings(id)
-            .filter(|_| !rolls_out)
-        else {
+        if rolls_out {
             return;
-        };
-        let mut groups: BTreeMap<(Family, PoolId), (bool, BTreeSet<IpAddr>)> = BTreeMap::new();
-        for family in Family::ALL {
-            for (ordinal, addresses) in holdings.superseded(family) {
-                let used = self.address_used_by_pod(id, *ordinal, family);
-                for address in addresses {
-                    let Some(grant) = self.tables().grants().get(address) else {
-                        continue;
-                    };
-                    let group = groups.entry((family, grant.pool)).or_default();
-                    group.0 |= used == Some(*address);
-                    group.1.insert(*address);
-                }
-            }
         }
-        let unused = groups.into_values().filter(|(used, _)| !used);
-        let gone: BTreeSet<IpAddr> = unused.flat_map(|(_, addresses)| addresses).collect();
-        for address in gone {
+
+        let is_used = |address| self.pod_using(address).is_some();
+        let search = self.derived().superseded.search(id, is_used);
+        self.state.superseded_mut().resume_after(id, &search);
+        for address in search.unused {
             self.release_address(address);
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! Each index maintains its own invariant. [`Derive`] feeds it row changes one at a time, and is
 //! the only place that maps rows to indexes. Nothing else writes to an index, with two exceptions:
-//! the scheduler decides first and sees the resulting rows afterwards, and the retry hints in
-//! [`waiters`] never affect a result.
+//! the scheduler decides first and sees the resulting rows afterwards, and the hints in
+//! [`waiters`] and [`superseded`] never affect a result.
 
 pub(super) mod bindings;
 pub(super) mod holders;
@@ -14,6 +14,7 @@ pub(super) mod runs;
 mod sets;
 mod shares;
 pub(super) mod spaces;
+pub(super) mod superseded;
 pub(super) mod waiters;
 mod withheld;
 
@@ -38,6 +39,7 @@ use previous_owners::PreviousOwners;
 use sets::{insert_into, remove_from};
 use shares::NamespaceUsage;
 use spaces::{Spaces, Tail};
+use superseded::Superseded;
 use waiters::Waiters;
 
 /// All indexes.
@@ -46,6 +48,7 @@ pub(super) struct Derived {
     /// The free, cooling and headroom addresses of each pool, and the held ones of retired pools.
     pub(super) spaces: Spaces,
     pub(super) holders: Holders,
+    pub(super) superseded: Superseded,
     pub(super) previous_owners: PreviousOwners,
     pub(super) bindings: Bindings,
     /// Each Namespace's usage of each pool.

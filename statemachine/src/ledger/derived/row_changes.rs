@@ -267,6 +267,9 @@ impl Derive for GrantRow {
         if let Some(row) = new {
             derived.holders.insert(&row.holder, *address);
         }
+        for (row, is_added) in list_changes(old, new) {
+            derived.superseded.index_grant(*address, row, is_added);
+        }
 
         // Headroom is never stored, so it must follow the addresses that a reservation holds:
         // R4.11.
