@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 
 const PAGE: &str = include_str!("../../docs/reference/limits.md");
 
-/// The beginnings of the rows that bound no single declaration.
-const OTHERS: [&str; 14] = [
+/// The beginnings of the rows that bound no single declaration, or one that gRPC does not have.
+const OTHERS: [&str; 15] = [
+    "Networks",
     "StatefulSets with reservations",
     "IPs of one Pod",
     "Attachments",

@@ -22,6 +22,8 @@ const MULTUS_NAMESPACE: &str = "kube-system";
 pub const NETWORK_STATUS: &str = "k8s.v1.cni.cncf.io/network-status";
 /// The `ipam.type` of Holdfast's plugin.
 pub const IPAM_TYPE: &str = "holdfast-ipam";
+/// The most items of [`NETWORKS`]. Any tenant can write it, and each item costs a lookup.
+const SELECTIONS_MAX: usize = 64;
 
 /// Whether these annotations of a Pod name any network.
 pub fn selects_networks(annotations: &BTreeMap<Name, Name>) -> bool {
@@ -100,6 +102,8 @@ enum SelectionError {
     Json(#[from] serde_json::Error),
     #[error("[NAMESPACE/]NAME[@INTERFACE], comma-separated, or a JSON list of networks")]
     Name,
+    #[error("at most {SELECTIONS_MAX} networks, not {0}")]
+    TooMany(usize),
 }
 
 impl Selection {
@@ -140,6 +144,10 @@ impl Selection {
                 .map(Selection::parse_item)
                 .collect()
         };
+        if all.len() > SELECTIONS_MAX {
+            return Err(SelectionError::TooMany(all.len()));
+        }
+
         for (one, position) in all.iter_mut().zip(1..) {
             if one.name.is_empty()
                 || one.name.contains(['/', '@'])

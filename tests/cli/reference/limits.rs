@@ -56,6 +56,14 @@ fn the_page_is_current() {
             grouped(ReserveSpec::FIXED_MAX),
         ),
         (
+            "Networks in `k8s.v1.cni.cncf.io/networks`",
+            private("k8s/objects/src/network.rs", "SELECTIONS_MAX"),
+        ),
+        (
+            "Networks on which a StatefulSet has blocks",
+            private("k8s/translate/src/networks.rs", "NETWORKS_MAX"),
+        ),
+        (
             "`holdfast.dev/headroom`",
             grouped(ReserveSpec::HEADROOM_MAX),
         ),

@@ -302,3 +302,21 @@ fn an_ipam_claim_that_gets_no_ip_names_the_cause() {
         assert_eq!(warn(config, "lan"), [""; 0]);
     }
 }
+
+#[test]
+fn more_than_64_networks_get_one_warning_that_names_the_limit() {
+    let warnings_for = |count: usize| {
+        let names: Vec<String> = (0..count).map(|nth| format!("n{nth}")).collect();
+        let networks = format!("k8s.v1.cni.cncf.io/networks: '{}'", names.join(","));
+        warnings(&set("", &networks, ""))
+    };
+
+    assert_eq!(warnings_for(64).len(), 64, "each is missing");
+    assert_eq!(
+        warnings_for(65),
+        [
+            "StatefulSet db/pg: spec.template.metadata.annotations[k8s.v1.cni.cncf.io/networks]: the value is not \
+          allowed; expected at most 64 networks, not 65"
+        ]
+    );
+}
