@@ -1,7 +1,7 @@
 //! `k8s.cni.cncf.io/v1` `NetworkAttachmentDefinition`, and the annotations by which Pods join
 //! networks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::{Name, address};
@@ -221,6 +221,10 @@ impl Pod {
     /// The Pod's addresses in [`NETWORK_STATUS`] and `status.podIPs`, without duplicates. Empty
     /// with `hostNetwork`.
     pub fn reported_addresses(&self) -> Vec<ReportedAddress> {
+        if self.spec.host_network {
+            return Vec::new();
+        }
+
         let text = self.metadata.annotations.get(NETWORK_STATUS);
         let mut statuses: Vec<NetworkStatus> = text
             .and_then(|it| serde_json::from_str(it).ok())
@@ -232,15 +236,18 @@ impl Pod {
             ips,
             default: true,
         });
-        let mut shown: Vec<ReportedAddress> = Vec::new();
-        for status in statuses.iter().filter(|_| !self.spec.host_network) {
+
+        // A tenant can write tens of thousands of addresses into the annotation.
+        let mut seen = BTreeSet::new();
+        let mut shown = Vec::new();
+        for status in &statuses {
             for address in status
                 .ips
                 .iter()
                 .flatten()
                 .filter_map(|ip| address::parse(ip).ok())
             {
-                if shown.iter().all(|other| other.address != address) {
+                if seen.insert(address) {
                     let network = (!status.default).then(|| status.name.clone());
                     shown.push(ReportedAddress {
                         address,
@@ -252,4 +259,25 @@ impl Pod {
         }
         shown
     }
+}
+
+#[test]
+fn a_long_network_status_gives_each_address_once_and_in_order() {
+    let ips: Vec<IpAddr> = (0..20_000_u32)
+        .rev()
+        .map(|ip| IpAddr::V4(ip.into()))
+        .collect();
+    let status = serde_json::json!([{"name": "n/a", "ips": ips}, {"name": "n/b", "ips": ips}]);
+    let metadata =
+        serde_json::json!({"name": "p", "annotations": {NETWORK_STATUS: status.to_string()}});
+    let pod: Pod =
+        serde_json::from_value(serde_json::json!({"metadata": metadata})).expect("a Pod");
+
+    let reported = pod.reported_addresses();
+    assert!(reported.iter().map(|one| one.address).eq(ips));
+    assert!(
+        reported
+            .iter()
+            .all(|one| one.network.as_deref() == Some("n/a"))
+    );
 }
