@@ -241,9 +241,14 @@ pub fn count_ineligible_nodes(explanation: &Explanation) -> Vec<(u32, &'static s
     ]
 }
 
-/// Explains why no Node hosts an IP: how many Nodes fail each test.
+/// Explains why no Node hosts an IP: how many of the pool's Nodes fail each test.
 pub(super) fn describe_unassigned(ledger: &Ledger, address: IpAddr) -> String {
-    let why = ledger.explain_address(address).unwrap_or_default();
+    // A count of the other Nodes would rewrite every such Egress whenever a Node joins or leaves.
+    let why = Explanation {
+        selector_mismatch: 0,
+        ..ledger.explain_address(address).unwrap_or_default()
+    };
+
     let tests = count_ineligible_nodes(&why);
     let counted = tests
         .iter()
@@ -251,7 +256,7 @@ pub(super) fn describe_unassigned(ledger: &Ledger, address: IpAddr) -> String {
         .map(|(count, test)| format!("{count} {test}"));
     let counted = counted.collect::<Vec<_>>();
     let why = if counted.is_empty() {
-        "there are no Nodes".to_owned()
+        "its pool selects no Node".to_owned()
     } else {
         counted.join(", ")
     };

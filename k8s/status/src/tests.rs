@@ -657,6 +657,27 @@ fn an_address_without_a_node_says_why() {
 }
 
 #[test]
+fn a_node_that_the_pool_does_not_select_changes_no_egress_status() {
+    let status_beside = |nodes: Vec<(Key, Row)>| {
+        let row = egress("web", false, vec![item("p", "", "1.1.1.2")]);
+        let mut rows = egress_rows(row.clone(), nodes);
+        for (_, row) in &mut rows {
+            if let Row::Pool(pool) = row {
+                pool.wanted.node_selector.match_labels = [("role".into(), "typo".into())].into();
+            }
+        }
+        egress_status(&ledger(rows), &row, "c")
+    };
+
+    let status = status_beside(Vec::new());
+    assert_eq!(
+        lines(&status.conditions)[1],
+        "IPAssigned False AssignmentError: no Node can host 1.1.1.2: its pool selects no Node"
+    );
+    assert_eq!(status_beside(vec![node("node-c")]), status);
+}
+
+#[test]
 fn an_address_that_stays_on_a_node_that_is_not_ready_says_so() {
     let (key, mut row) = node("node-b");
     if let Row::Node(row) = &mut row {

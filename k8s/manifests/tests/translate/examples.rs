@@ -210,7 +210,7 @@ fn what_is_exported_of_the_examples_changes_nothing_when_it_is_applied() {
     for text in [text::to_yaml(&list), text::to_json(&list)] {
         let text = text.expect("is text");
         assert!(
-            text.contains("no Node can host 192.0.2.10: 1 NotReady, 4 SelectorMismatch"),
+            text.contains("no Node can host 192.0.2.10: 1 NotReady"),
             "{text}"
         );
         let again = manifests::read_text("export", &text)
