@@ -1,6 +1,7 @@
 //! Backups through pipes and links, output that nobody reads, and the advice for a lost log.
 
 use std::fs;
+use std::io::Write;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -11,6 +12,27 @@ use holdfast_statemachine::codec::{self, Kind};
 use holdfast_statemachine::rules::NEWEST;
 use holdfast_statemachine::snapshot::SnapshotInfo;
 use holdfast_test_support::{LocalCluster, Process, Ran, binary, command, command_of, run};
+
+#[test]
+fn a_stream_that_is_no_snapshot_is_refused_before_its_end() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for line in [
+        "snapshot inspect -",
+        "snapshot restore - --data-dir restored",
+    ] {
+        let (reader, mut writer) = std::io::pipe().expect("a pipe");
+        let writing = std::thread::spawn(move || writer.write_all(&vec![0; 8 << 20]));
+        let words = line.split(' ');
+        let ran = run(command().args(words).current_dir(&directory).stdin(reader));
+
+        assert!(
+            ran.code != 0 && ran.err.contains("not a snapshot"),
+            "{ran:#?}"
+        );
+        let written = writing.join().expect("no panic");
+        assert!(written.is_err(), "`{line}` read the whole stream");
+    }
+}
 
 #[test]
 fn a_backup_arrives_where_it_is_sent_or_the_command_fails() {

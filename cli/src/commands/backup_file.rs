@@ -1,11 +1,12 @@
 //! The sources and destinations of backups: a file, a pipe, a device, or `-`.
 
 use std::fs::{self, DirEntry, File, Metadata};
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use holdfast_statemachine::snapshot::MAGIC;
 use tempfile::NamedTempFile;
 
 use crate::failure::Failure;
@@ -100,6 +101,20 @@ pub fn open_if_stream(path: &Path) -> io::Result<Option<File>> {
     is_stream
         .then(|| File::open(path).map_err(error_with_path(path)))
         .transpose()
+}
+
+/// Copies a backup from a stream. Any other stream may be endless, so only its first bytes are
+/// copied, which are enough for the reader of the copy to refuse it.
+pub fn copy_stream(mut stream: impl Read, copy: &mut impl Write) -> io::Result<()> {
+    let mut head = Vec::new();
+    let mut limited = stream.by_ref().take(MAGIC.len() as u64);
+    limited.read_to_end(&mut head)?;
+    copy.write_all(&head)?;
+
+    if head == MAGIC {
+        io::copy(&mut stream, copy)?;
+    }
+    Ok(())
 }
 
 /// Creates a temporary file, and removes unlocked ones, which a killed process has left in the

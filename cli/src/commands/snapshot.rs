@@ -185,11 +185,11 @@ fn format_size(bytes: u64, format: Format) -> Result<String, Failure> {
 }
 
 fn inspect_snapshot(path: &Path) -> Result<Contents, Failure> {
-    let Some(mut stream) = backup_file::open_if_stream(path)? else {
+    let Some(stream) = backup_file::open_if_stream(path)? else {
         return Ok(Contents::read(path)?);
     };
     let mut copy = backup_file::create_spool_file()?;
-    std::io::copy(&mut stream, &mut copy)?;
+    backup_file::copy_stream(stream, &mut copy)?;
     Ok(Contents::read(copy.path())?)
 }
 

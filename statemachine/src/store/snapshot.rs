@@ -3,4 +3,4 @@
 //!
 //! Every reader here also accepts a snapshot in an envelope.
 
-pub use super::snapshot_file::{SYNC_BYTES, SnapshotInfo, info, verify, verify_checksums};
+pub use super::snapshot_file::{MAGIC, SYNC_BYTES, SnapshotInfo, info, verify, verify_checksums};

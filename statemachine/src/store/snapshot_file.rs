@@ -25,7 +25,7 @@ use crate::{Revision, Rules};
 
 /// Every file begins with this. It never changes: the version of the format is in the frame of the
 /// header.
-const MAGIC: &[u8; 12] = b"HOLDFAST0001";
+pub const MAGIC: &[u8; 12] = b"HOLDFAST0001";
 const HEADER: u8 = b'H';
 const RECORDS: u8 = b'R';
 const TRAILER: u8 = b'T';

@@ -261,9 +261,9 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
 
     let Some(archive) = archive else {
         let file = file.as_deref().expect("it is required without --archive");
-        let remains = if let Some(mut stream) = backup_file::open_if_stream(file)? {
+        let remains = if let Some(stream) = backup_file::open_if_stream(file)? {
             let mut copy = temporary()?;
-            std::io::copy(&mut stream, &mut copy)?;
+            backup_file::copy_stream(stream, &mut copy)?;
             unpack(copy.path())?
         } else {
             unpack(file)?
