@@ -5,6 +5,9 @@
 
 use std::fmt::{Display, Write};
 
+/// The most bytes that [`shorten`] keeps at each end of a message.
+const END_BYTES_MAX: usize = 1_024;
+
 /// Whether a character controls a terminal, breaks a line, or reorders the text around it
 /// (Unicode's `Bidi_Control`).
 fn is_unsafe(c: char) -> bool {
@@ -44,6 +47,31 @@ pub fn lines(text: impl Display) -> String {
 /// labels.
 pub fn exposition(text: &str) -> String {
     escape(text.to_owned(), &['\n'], "\\\\")
+}
+
+/// Leaves out the middle of a message that repeats a huge input. Its start names the object, and its
+/// end says what is allowed.
+pub fn shorten(message: &str) -> String {
+    if message.len() <= 2 * END_BYTES_MAX {
+        return message.to_owned();
+    }
+
+    let start = &message[..message.floor_char_boundary(END_BYTES_MAX)];
+    let end = &message[message.ceil_char_boundary(message.len() - END_BYTES_MAX)..];
+    let omitted = message.len() - start.len() - end.len();
+    format!("{start}[{omitted} bytes omitted]{end}")
+}
+
+#[test]
+fn a_long_message_keeps_whole_characters_at_both_ends() {
+    let longest = "x".repeat(2 * END_BYTES_MAX);
+    assert_eq!(shorten(&longest), longest);
+
+    let end = "ä".repeat(511);
+    assert_eq!(
+        shorten(&format!("<{}>", "ä".repeat(2_000))),
+        format!("<{end}[1956 bytes omitted]{end}>")
+    );
 }
 
 #[test]

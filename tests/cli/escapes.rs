@@ -122,3 +122,35 @@ fn the_summary_of_a_piped_backup_keeps_its_lines() {
         "{summary}"
     );
 }
+
+#[test]
+fn a_message_about_a_huge_name_is_short_and_still_says_what_is_wrong() {
+    let huge = "x".repeat(100_000);
+    let cluster = LocalCluster::start(1, &[]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("object.json");
+    let apply = |kind: &str, metadata: Value| {
+        let manifest = json!({"apiVersion": "v1", "kind": kind, "metadata": metadata});
+        std::fs::write(&file, manifest.to_string()).expect("writes");
+        cluster.holdfast(&["apply", "-f", file.to_str().expect("text")])
+    };
+
+    let annotations = json!({format!("holdfast.dev/{huge}"): "1"});
+    for (ran, expected) in [
+        (apply("Node", json!({"name": huge})), "metadata.name: "),
+        (
+            apply("Node", json!({"name": "a", &huge: 1})),
+            "is not a field",
+        ),
+        (
+            apply("Node", json!({"name": "a", "annotations": annotations})),
+            "is not a known",
+        ),
+        (apply("ConfigMap", json!({"name": huge})), "ConfigMap"),
+        (cluster.holdfast(&["explain", &huge]), "named xxx"),
+    ] {
+        let text = ran.out + &ran.err;
+        assert!(text.len() < 5_000, "{} bytes for {expected:?}", text.len());
+        assert!(text.contains(expected), "{text}");
+    }
+}

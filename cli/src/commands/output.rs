@@ -78,10 +78,13 @@ pub fn eprint_line(text: impl Display) {
     eprint_lines(escape::line(text));
 }
 
-/// Writes one line, or several, to standard error.
+/// Writes one line, or several, to standard error. A line that repeats a huge input is shortened.
 pub fn eprint_lines(text: impl Display) {
+    let text = escape::lines(text);
+    let lines: Vec<String> = text.split('\n').map(escape::shorten).collect();
+
     // `eprintln!` would panic if the reader has gone away.
-    drop(writeln!(std::io::stderr(), "{}", escape::lines(text)));
+    drop(writeln!(std::io::stderr(), "{}", lines.join("\n")));
 }
 
 /// A YAML document. An escape would change an unquoted value, so a document that needs one is

@@ -372,11 +372,7 @@ impl gateway_server::Gateway for GatewayService {
             name,
             destination,
         } = request.into_inner();
-        let refusal = |_| Invalid {
-            field: "destination".to_owned(),
-            value: destination.clone(),
-            allowed: "an IP address".to_owned(),
-        };
+        let refusal = |_| Invalid::new("destination", &destination, "an IP address");
         let parsed = (!destination.is_empty())
             .then(|| destination.parse::<IpAddr>().map_err(refusal))
             .transpose();
@@ -407,13 +403,8 @@ impl gateway_server::Gateway for GatewayService {
         request: Request<v1::ExplainPortRequest>,
     ) -> Result<Response<v1::ExplainPortResponse>, Status> {
         let v1::ExplainPortRequest { address, port } = request.into_inner();
-        let refuse = |field: &str, value: String, allowed: &str| {
-            invalid(Invalid {
-                field: field.to_owned(),
-                value,
-                allowed: allowed.to_owned(),
-            })
-        };
+        let refuse =
+            |field, value: String, allowed: &str| invalid(Invalid::new(field, value, allowed));
         let Ok(address) = address.parse::<IpAddr>() else {
             return Err(refuse("address", address, "an IP address"));
         };

@@ -30,7 +30,8 @@ pub fn invalid(invalid: Invalid) -> Status {
 }
 
 pub fn not_found(kind: &str, name: &impl ToString) -> Status {
-    let name = name.to_string();
+    // A status travels in headers, and a client drops the stream if those are too large.
+    let name = holdfast_api::escape::shorten(&name.to_string());
     let text = format!("no {kind} named {name}");
     holdfast_api::status(
         Reason::NotFound(NotFound {
