@@ -22,6 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::agents::{LastSeen, authorize_agent};
 use super::calling_agents::CallingAgents;
+use super::report_limits::{sanitize_extension, sanitize_report};
 use super::status::{invalid, refused, unavailable};
 use super::unbuffered;
 use crate::auth::{Audit, Caller, Role};
@@ -33,11 +34,6 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// The capacities of the queue to the leader term's task, and of the queue to each agent.
 const EVENTS_MAX: usize = 1_024;
 const ORDERS_MAX: usize = 1_024;
-/// The maximum characters in a reason from an agent, which may end up in a status.
-const REASON_MAX: usize = 512;
-const WARNINGS_MAX: usize = 8;
-/// The maximum number of BGP sessions shown for a Node. It usually has two.
-const BGP_PEERS_MAX: usize = 64;
 /// How often a replica without a quorum checks whether its term is over.
 const TERM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -281,12 +277,14 @@ async fn forward_reports(
                 break;
             }
 
+            let mut extension = request.extension.unwrap_or_default();
             sanitize_report(&mut report);
+            sanitize_extension(&mut extension);
             term.send(Event::Reported {
                 node: agent.node.clone(),
                 stream,
                 report: Box::new(report),
-                extension: Box::new(request.extension.unwrap_or_default()),
+                extension: Box::new(extension),
             })
             .await
             .ok()?;
@@ -298,46 +296,6 @@ async fn forward_reports(
     })
     .await
     .ok()
-}
-
-/// Truncates a report's texts and strips control characters, because they may end up in a status.
-fn sanitize_report(report: &mut v1::NodeReport) {
-    let mut reasons: Vec<_> = report
-        .carried
-        .iter_mut()
-        .map(|it| &mut it.obstacle)
-        .chain([&mut report.trouble])
-        .collect();
-    if let Some(health) = &mut report.health {
-        health.warnings.truncate(WARNINGS_MAX);
-        health
-            .unserved_pools
-            .retain(|pool, _| pool.len() <= REASON_MAX && !pool.contains(char::is_control));
-        health
-            .routed_pools
-            .retain(|pool| pool.len() <= REASON_MAX && !pool.contains(char::is_control));
-        health.bgp_peers.truncate(BGP_PEERS_MAX);
-        reasons.extend(
-            health
-                .bgp_peers
-                .iter_mut()
-                .flat_map(|it| [&mut it.address, &mut it.state, &mut it.error]),
-        );
-        reasons.extend(
-            health
-                .unserved_pools
-                .values_mut()
-                .chain(&mut health.warnings),
-        );
-        reasons.extend([&mut health.ipv4_fault, &mut health.ipv6_fault]);
-    }
-    for reason in reasons {
-        *reason = reason
-            .chars()
-            .filter(|it| !it.is_control())
-            .take(REASON_MAX)
-            .collect();
-    }
 }
 
 #[tonic::async_trait]

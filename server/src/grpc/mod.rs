@@ -29,6 +29,7 @@ mod node;
 mod page;
 mod proposal;
 mod replica;
+mod report_limits;
 mod same_cluster;
 mod security;
 mod set_aside;
