@@ -446,8 +446,10 @@ fn explain_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Exp
         }
         None => format!("holds {holds}"),
     };
-    if ledger.tables().floating().contains_key(&uid) {
-        text.push_str(&describe_floating_ips(ledger, |ip| *ip.uid == uid));
+    if let Some(pod) = ledger.tables().floating().get(&uid) {
+        text.push_str(&describe_floating_ips(ledger, &pod.node, |ip| {
+            *ip.uid == uid
+        }));
     }
 
     Some(v1::Explanation {
@@ -541,7 +543,7 @@ fn explain_node(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
             counted(attachments, "attachment", "attachments")
         );
     }
-    text.push_str(&describe_floating_ips(ledger, |ip| ip.pod.node == *name));
+    text.push_str(&describe_floating_ips(ledger, name, |_| true));
 
     Some(v1::Explanation {
         addresses,

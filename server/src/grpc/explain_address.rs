@@ -113,8 +113,10 @@ fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1:
     if let Some(why) = ledger.withheld_from(address, &row.holder) {
         text = format!("{text}; it will not be allocated again, because {why}");
     }
-    if row.holder.is_floating() {
-        text.push_str(&describe_floating_ips(ledger, |ip| ip.address == address));
+    if let Some(pod) = ledger.find_floating_pod(address) {
+        text.push_str(&describe_floating_ips(ledger, &pod.node, |ip| {
+            ip.address == address
+        }));
     }
 
     let mut nodes = Vec::new();
@@ -139,15 +141,19 @@ fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1:
     }
 }
 
-/// `; floating IP 10.0.0.7 is assigned to Node a`, for each selected one whose Pod is scheduled.
+/// `; floating IP 10.0.0.7 is assigned to Node a`, for each selected one on that Node.
 pub fn describe_floating_ips(
     ledger: &Ledger,
+    node: &Name,
     is_selected: impl Fn(&FloatingIp<'_>) -> bool,
 ) -> String {
     let mut clauses = Vec::new();
-    for ip in ledger.list_floating_ips().into_iter().filter(is_selected) {
+    for ip in ledger
+        .list_floating_ips_on(node)
+        .into_iter()
+        .filter(is_selected)
+    {
         let address = ip.address;
-        let node = &ip.pod.node;
         clauses.push(match ip.obstacle {
             None => format!("; floating IP {address} is assigned to Node {node}"),
             Some(why) => format!("; Node {node} may not host floating IP {address}: {why}"),

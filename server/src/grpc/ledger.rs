@@ -189,7 +189,7 @@ impl<R: Replica> LedgerService<R> {
     }
 
     /// Reads the ledger with the requested consistency.
-    async fn read_ledger<T>(
+    pub(super) async fn read_ledger<T>(
         &self,
         metadata: &MetadataMap,
         read: Option<v1::Read>,
@@ -206,7 +206,7 @@ impl<R: Replica> LedgerService<R> {
     }
 
     /// Reads one page of a list. Returns the header, the items and the next page token.
-    pub(super) async fn list_page<T>(
+    async fn list_page<T>(
         &self,
         metadata: &MetadataMap,
         read: Option<v1::Read>,
@@ -221,7 +221,8 @@ impl<R: Replica> LedgerService<R> {
         Ok((header, items, next_page_token))
     }
 
-    async fn read_from_disk<T: Send + 'static>(
+    /// Runs a read that waits for the disk, or is long, on the blocking thread pool.
+    pub(super) async fn read_from_disk<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, Status> {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use holdfast_api::v1;
 use holdfast_api::v1::ledger_extension_server::LedgerExtension;
 use holdfast_bridge::pods::PodView;
-use holdfast_statemachine::Ledger;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::floating_ips::{Verdicts, list_floating_ips};
@@ -62,13 +61,24 @@ impl<R: Replica> LedgerExtension for ExtensionService<R> {
         let (metadata, _, request) = request.into_parts();
         let of = parse_subjects(request.of)?;
         let verdicts = self.read_verdicts(request.is_ledger_only)?;
+        let page = PageRequest::from_read_options(request.read.clone().unwrap_or_default())
+            .map_err(status::invalid)?;
 
-        let list = |ledger: &Ledger, page: &PageRequest| {
-            list_floating_ips(ledger, &verdicts, page, &request.namespace, &of)
-        };
         let mut response = v1::ListFloatingIpsResponse::default();
-        (response.header, response.items, response.next_page_token) =
-            self.ledger.list_page(&metadata, request.read, list).await?;
+        (response.header, ()) = self
+            .ledger
+            .read_ledger(&metadata, request.read, |_| ())
+            .await?;
+        let listed = self.ledger.read_from_disk(move |store| {
+            Ok(list_floating_ips(
+                store,
+                &verdicts,
+                &page,
+                &request.namespace,
+                &of,
+            ))
+        });
+        (response.items, response.next_page_token) = listed.await?.map_err(status::invalid)?;
         Ok(Response::new(response))
     }
 }

@@ -6,6 +6,7 @@
 mod agents;
 mod backpressure;
 mod backup;
+mod batches;
 mod calling_agents;
 mod cluster;
 mod cluster_extension;

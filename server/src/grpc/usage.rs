@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::ops::Bound;
 use std::time::Duration;
 
 use holdfast_api::v1;
@@ -10,13 +9,12 @@ use holdfast_k8s_status::count_ineligible_nodes;
 use holdfast_statemachine::ledger::Usage;
 use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::scheduler::Explanation;
-use holdfast_statemachine::{Ledger, Name, PoolId, Revision, Store, Tables};
+use holdfast_statemachine::{Name, PoolId, Revision, Store, Tables};
 use jiff::Timestamp;
 
+use super::batches::visit_in_batches;
 use crate::wire::words::count;
 
-/// Rows read per batch. Each batch blocks applying log entries.
-const BATCH_ROWS: usize = 256;
 /// The threshold for a nearly full pool. The corresponding alert uses the same number.
 const HIGH_USAGE_PERCENT: u128 = 90;
 /// The maximum number of pools in a summary.
@@ -201,28 +199,4 @@ fn unplaced_reasons(nodes: &Explanation) -> Vec<(&'static str, bool)> {
     }
     reasons.push(("NoNode", true));
     reasons
-}
-
-/// Visits each row of a table, in batches of [`BATCH_ROWS`].
-fn visit_in_batches<K: Ord + Clone, R>(
-    store: &Store,
-    table: impl Fn(&Tables) -> &BTreeMap<K, R>,
-    mut visit: impl FnMut(&Ledger, &K, &R),
-) {
-    let mut after: Bound<K> = Bound::Unbounded;
-    loop {
-        let last = store.read(|ledger| {
-            let mut last = None;
-            for (key, row) in table(ledger.tables())
-                .range((after.clone(), Bound::Unbounded))
-                .take(BATCH_ROWS)
-            {
-                visit(ledger, key, row);
-                last = Some(key);
-            }
-            last.cloned()
-        });
-        let Some(last) = last else { return };
-        after = Bound::Excluded(last);
-    }
 }

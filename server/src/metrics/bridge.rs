@@ -52,7 +52,7 @@ pub fn add_state(scrape: &mut Scrape, bridge: &State) {
 /// Only the leader has verdicts, so the other replicas count none.
 pub fn add_floating_faults(scrape: &mut Scrape, store: &Store, pods: &PodView) {
     let verdicts = pods.list_floating_states().unwrap_or_default();
-    let count = store.read(|ledger| count_platform_faults(ledger, &verdicts));
+    let count = count_platform_faults(store, &verdicts);
     scrape.add_gauge("bridge_floating_ip_faults", count as f64);
 }
 

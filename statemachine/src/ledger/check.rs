@@ -429,6 +429,10 @@ impl Ledger {
                 "Pod identities",
                 ours.addresses_by_identity == theirs.addresses_by_identity,
             ),
+            (
+                "floating IPs by Node",
+                ours.floating_pods_by_node == theirs.floating_pods_by_node,
+            ),
             ("pool references", ours.pool_users == theirs.pool_users),
             (
                 "pending work",

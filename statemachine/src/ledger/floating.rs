@@ -215,8 +215,32 @@ impl Ledger {
 
     /// The floating IPs of all scheduled Pods, in the order of their epochs: R29.8, R29.9.
     pub fn list_floating_ips(&self) -> Vec<FloatingIp<'_>> {
+        self.place_floating_ips(self.tables().floating().iter())
+    }
+
+    /// The part of [`Ledger::list_floating_ips`] that is of the Pods on one Node.
+    pub fn list_floating_ips_on(&self, node: &Name) -> Vec<FloatingIp<'_>> {
+        let uids = self.derived().floating_pods_by_node.get(node);
+        let pods = self.tables().floating();
+        self.place_floating_ips(uids.into_iter().flatten().map(|uid| (uid, &pods[uid])))
+    }
+
+    /// The scheduled Pod with floating IPs that holds or uses an address.
+    pub fn find_floating_pod(&self, address: IpAddr) -> Option<&FloatingRow> {
+        let pod = match self.tables().grants().get(&address)?.holder {
+            Holder::Pod { pod, .. } => pod,
+            _ => self.pod_using(address)?,
+        };
+        self.tables().floating().get(&pod.uid)
+    }
+
+    /// `pods` must have all Pods of each of their Nodes, because those share its capacity.
+    fn place_floating_ips<'a>(
+        &self,
+        pods: impl Iterator<Item = (&'a Name, &'a FloatingRow)>,
+    ) -> Vec<FloatingIp<'a>> {
         let mut all = Vec::new();
-        for (uid, pod) in self.tables().floating() {
+        for (uid, pod) in pods {
             for address in self.list_floating_ips_of(&pod.namespace, &pod.name, uid) {
                 all.extend(
                     self.tables()

@@ -74,6 +74,19 @@ impl MockReplica {
         self.apply(Vec::new());
     }
 
+    /// Applies one entry, and expects that no command is refused.
+    pub fn apply_actions(&self, actions: Vec<Action>) {
+        let to_command = |action| Command {
+            source: holdfast_statemachine::Source::Kubernetes,
+            only_in_term: None,
+            action,
+        };
+        let proposed = self.apply(actions.into_iter().map(to_command).collect());
+        for outcome in proposed.outcomes {
+            outcome.expect("it is not refused");
+        }
+    }
+
     fn apply(&self, commands: Vec<Command>) -> Proposed {
         let index = self.index.fetch_add(1, Ordering::SeqCst) + 1;
         let entry = Entry {

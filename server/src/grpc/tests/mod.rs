@@ -5,7 +5,7 @@ mod current_state;
 mod errors;
 mod explained;
 mod group;
-mod mock_replica;
+pub(super) mod mock_replica;
 mod reads;
 mod tenants;
 mod watching;
@@ -51,7 +51,7 @@ fn ip_pool(name: &str, start: &str, end: &str) -> Action {
     })
 }
 
-fn external_pool(name: &str, cidr: &str) -> Action {
+pub(super) fn external_pool(name: &str, cidr: &str) -> Action {
     Action::PutPool(PutPool {
         pool: PoolId {
             kind: PoolKind::ExternalIpPool,
@@ -79,7 +79,7 @@ fn grant(owner: &str, pool: &str) -> Action {
     })
 }
 
-fn reserve(name: &str, replicas: u32, pool: &str) -> Action {
+pub(super) fn reserve(name: &str, replicas: u32, pool: &str) -> Action {
     Action::Reserve(Reserve {
         id: StatefulSetId {
             namespace: "default".into(),
@@ -101,7 +101,7 @@ fn reserve(name: &str, replicas: u32, pool: &str) -> Action {
     })
 }
 
-fn node(name: &str, ready: bool) -> Action {
+pub(super) fn node(name: &str, ready: bool) -> Action {
     Action::PutNode(PutNode {
         name: name.into(),
         uid: format!("uid-{name}").into(),

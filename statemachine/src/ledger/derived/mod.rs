@@ -63,6 +63,8 @@ pub(super) struct Derived {
     pub(super) users_by_address: BTreeMap<IpAddr, BTreeSet<AddressUser>>,
     /// The addresses that Pods hold under each identity, by Namespace and name.
     pub(super) addresses_by_identity: BTreeMap<(Name, Name), BTreeSet<IpAddr>>,
+    /// The UIDs of the Pods with floating IPs on each Node.
+    pub(super) floating_pods_by_node: BTreeMap<Name, BTreeSet<Name>>,
     pub(super) deadlines: PackedSet<(Millis, Deadline)>,
     pub(super) pool_users: PoolUsers,
     /// Reservations with work that entries left to the next.

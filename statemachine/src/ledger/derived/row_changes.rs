@@ -43,10 +43,17 @@ impl Derive for FloatingRow {
     fn update_indexes(
         derived: &mut Derived,
         tables: &Tables,
-        _: &Name,
+        uid: &Name,
         old: Option<&Self>,
         new: Option<&Self>,
     ) {
+        if let Some(row) = old {
+            remove_from(&mut derived.floating_pods_by_node, &row.node, uid);
+        }
+        if let Some(row) = new {
+            insert_into(&mut derived.floating_pods_by_node, &row.node, uid.clone());
+        }
+
         if old.map(|row| &row.namespace_labels) != new.map(|row| &row.namespace_labels) {
             derived.requeue_heirs(tables);
         }
