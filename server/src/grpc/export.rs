@@ -6,7 +6,7 @@ use holdfast_api::v1;
 use holdfast_k8s_status as status;
 use holdfast_statemachine::Source;
 use holdfast_statemachine::command::ObjectId;
-use holdfast_statemachine::{Key, Ledger, Row, Store, Tables};
+use holdfast_statemachine::{Key, Ledger, Row, Tables};
 use serde::Serialize;
 
 use crate::wire::Wire;
@@ -18,21 +18,14 @@ fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("the keys of all maps are texts")
 }
 
-/// Copies all rows atomically, and runs `read` on the same state.
-pub fn copy_rows<T>(store: &Store, read: impl FnOnce(&Ledger) -> T) -> (T, Vec<(Key, Row)>) {
-    let (read, tables) = store.read(|ledger| (read(ledger), ledger.tables().clone()));
-    (read, tables.rows().collect())
-}
-
 /// Serializes the raw rows, or the pools and Egresses as Kubernetes objects.
-pub fn serialize_items(rows: Vec<(Key, Row)>, as_rows: bool, cluster: &str) -> Items {
+pub fn serialize_items(ledger: &Ledger, as_rows: bool, cluster: &str) -> Items {
     if as_rows {
+        let rows: Vec<(Key, Row)> = ledger.tables().rows().collect();
         return Box::new(rows.into_iter().map(|pair| to_json(&pair)));
     }
-    // Use a private ledger, so that the replica's is not blocked.
-    let ledger = Ledger::from_rows(rows).expect("the rows of a ledger make one");
     Box::new(
-        status::list(&ledger, cluster)
+        status::list(ledger, cluster)
             .items
             .into_iter()
             .map(|object| to_json(&object)),

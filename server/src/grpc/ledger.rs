@@ -238,15 +238,22 @@ impl<R: Replica> LedgerService<R> {
         &self,
         metadata: &MetadataMap,
         stale: bool,
-        copy: impl FnOnce(&Store, v1::Header) -> (v1::Header, I) + Send + 'static,
+        list: impl FnOnce(&Ledger, &v1::Header) -> I + Send + 'static,
         message: impl Fn(v1::Header, Vec<T>) -> M + Send + 'static,
     ) -> RpcResult<ResponseStream<M>> {
         let permit = Arc::clone(&self.exports).try_acquire_owned();
         let permit = permit.map_err(|_| status::overloaded("exports at a time", EXPORTS_MAX))?;
         let header = self.await_read_header(metadata, stale).await?;
-        let (header, items) = self
-            .read_from_disk(move |store| Ok(copy(store, header)))
-            .await?;
+
+        let store = self.replica.store();
+        let read = self.read_from_disk(move |_| {
+            let ledger = store.copy_ledger()?;
+            let header = stamp_header(header, &ledger);
+            let items = list(&ledger, &header);
+            Ok((header, items))
+        });
+        let (header, items) = read.await?;
+
         let mut parts = split_into_chunks(items, ITEMS_PER_MESSAGE);
         // The first message is sent even without items: it has the header.
         let first = parts.next().unwrap_or_default();
@@ -496,10 +503,8 @@ impl<R: Replica> Service for LedgerService<R> {
 
     async fn export(&self, request: Request<v1::ExportRequest>) -> RpcResult<Self::ExportStream> {
         let (metadata, _, v1::ExportRequest { read, rows }) = request.into_parts();
-        let copy = move |store: &Store, header: v1::Header| {
-            let (header, copied) = export::copy_rows(store, |ledger| stamp_header(header, ledger));
-            let items = export::serialize_items(copied, rows, &header.cluster_id);
-            (header, items)
+        let list = move |ledger: &Ledger, header: &v1::Header| {
+            export::serialize_items(ledger, rows, &header.cluster_id)
         };
         let message = |header, items| v1::ExportResponse {
             header: Some(header),
@@ -508,7 +513,7 @@ impl<R: Replica> Service for LedgerService<R> {
         self.stream_export(
             &metadata,
             read.is_some_and(|read| read.stale),
-            copy,
+            list,
             message,
         )
         .await
@@ -520,14 +525,7 @@ impl<R: Replica> Service for LedgerService<R> {
         &self,
         request: Request<v1::DeclarationsRequest>,
     ) -> RpcResult<Self::DeclarationsStream> {
-        let copy = |store: &Store, header: v1::Header| {
-            store.read(|ledger| {
-                (
-                    stamp_header(header, ledger),
-                    export::list_declarations(ledger).into_iter(),
-                )
-            })
-        };
+        let list = |ledger: &Ledger, _: &v1::Header| export::list_declarations(ledger).into_iter();
         let adoption = self
             .replica
             .store()
@@ -537,7 +535,7 @@ impl<R: Replica> Service for LedgerService<R> {
             items,
             follows: adoption.clone(),
         };
-        self.stream_export(request.metadata(), false, copy, message)
+        self.stream_export(request.metadata(), false, list, message)
             .await
     }
 
