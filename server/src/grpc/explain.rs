@@ -8,8 +8,9 @@ use holdfast_statemachine::address::{self, BadAddress};
 use holdfast_statemachine::command::{ObjectId, StatefulSetId};
 use holdfast_statemachine::row::{EgressRow, Holder};
 use holdfast_statemachine::session::{Life, Liveness};
-use holdfast_statemachine::{Ledger, Mode, Name, PoolId, PoolKind};
+use holdfast_statemachine::{Ledger, Mode, Name, PoolId, PoolKind, Store};
 
+use super::batches::visit_grants_in_batches;
 use super::explain_address::{
     describe_floating_ips, describe_placement, describe_users, describe_wait, explain_address,
     new_explanation, node_eligibility,
@@ -127,25 +128,19 @@ impl ExplainQuery {
         if self.matches_kind("Owner") {
             found.extend(explain_owner(ledger, &name));
         }
-
-        // Addresses of other allocators have no index. Finding them scans all grants, so it is the
-        // last resort.
-        if found.is_empty()
-            && self.matches_kind("Pod")
-            && ledger
-                .tables()
-                .adoption()
-                .is_some_and(|row| row.mode == Mode::Antrea)
-        {
-            found = self.explain_antrea_pods(ledger);
-        }
         found
     }
 
-    /// Explains the Pods that have addresses from Antrea outside any reservation.
-    fn explain_antrea_pods(&self, ledger: &Ledger) -> Vec<v1::Explanation> {
+    /// Explains the Pods that have addresses from Antrea outside any reservation. Those have no
+    /// index, so this scans all grants: call it only if nothing else was found.
+    pub fn explain_antrea_pods(&self, store: &Store) -> Vec<v1::Explanation> {
+        let mode = store.read(|ledger| ledger.tables().adoption().map(|row| row.mode));
+        if mode != Some(Mode::Antrea) || !self.matches_kind("Pod") {
+            return Vec::new();
+        }
+
         let mut pods: BTreeMap<String, Vec<v1::HeldAddress>> = BTreeMap::new();
-        for (address, row) in ledger.tables().grants().iter() {
+        visit_grants_in_batches(store, |ledger, address, row| {
             if let Holder::Observed { owner } = &row.holder
                 && let Some(pod) = owner.strip_prefix("Pod ")
                 && (pod == self.what
@@ -155,9 +150,10 @@ impl ExplainQuery {
             {
                 pods.entry(pod.to_owned())
                     .or_default()
-                    .push(views::encode_held_address(ledger, address, &row));
+                    .push(views::encode_held_address(ledger, address, row));
             }
-        }
+        });
+
         let one = |(pod, addresses): (String, Vec<v1::HeldAddress>)| {
             let text = format!(
                 "holds {}, allocated by Antrea",

@@ -446,9 +446,13 @@ impl<R: Replica> Service for LedgerService<R> {
     ) -> RpcResult<v1::ExplainResponse> {
         let (metadata, _, v1::ExplainRequest { read, what, kind }) = request.into_parts();
         let question = ExplainQuery::new(what.clone(), kind.clone()).map_err(status::invalid)?;
-        let (header, items) = self
+        let (header, mut items) = self
             .read_ledger(&metadata, read, |ledger| question.find_explanations(ledger))
             .await?;
+        if items.is_empty() {
+            items = question.explain_antrea_pods(&self.replica.store());
+        }
+
         if items.is_empty() {
             question.check_address().map_err(status::invalid)?;
             let kind = if kind.is_empty() {

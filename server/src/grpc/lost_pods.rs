@@ -2,15 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::ops::Bound;
 
-use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::row::{Holder, PodRef};
-use holdfast_statemachine::{Ledger, Store};
+use holdfast_statemachine::{Ledger, Store, Tables};
 
-/// Attachments read per batch. Each batch blocks applying log entries.
-const BATCH_ROWS: usize = 256;
+use super::batches::visit_in_batches;
 
 /// Whether the ledger has recorded the end of a Pod that is still attached to an address. It has no
 /// record of the Pods of an IPAMClaim (R26.2), so it cannot tell for those.
@@ -33,32 +30,9 @@ pub fn is_pod_gone(ledger: &Ledger, pod: &PodRef, address: IpAddr) -> bool {
 pub fn lost_pod_addresses(store: &Store) -> usize {
     let mut addresses: BTreeSet<IpAddr> =
         store.read(|ledger| ledger.tables().lost().keys().copied().collect());
-    let mut after = Bound::Unbounded;
-    while let Some(last) =
-        store.read(|ledger| collect_orphaned_addresses(ledger, after.clone(), &mut addresses))
-    {
-        after = Bound::Excluded(last);
-    }
-    addresses.len()
-}
-
-/// Scans one batch of attachments, and adds the addresses of those whose Pods are gone. Returns the
-/// last ID read.
-fn collect_orphaned_addresses(
-    ledger: &Ledger,
-    after: Bound<AttachmentId>,
-    addresses: &mut BTreeSet<IpAddr>,
-) -> Option<AttachmentId> {
-    let mut last = None;
-    for (id, row) in ledger
-        .tables()
-        .attachments()
-        .range((after, Bound::Unbounded))
-        .take(BATCH_ROWS)
-    {
-        let attached = row.addresses.iter().map(|it| it.address);
+    visit_in_batches(store, Tables::attachments, |ledger, _, row| {
+        let attached = row.addresses.iter().map(|one| one.address);
         addresses.extend(attached.filter(|address| is_pod_gone(ledger, &row.pod, *address)));
-        last = Some(id);
-    }
-    last.cloned()
+    });
+    addresses.len()
 }

@@ -31,7 +31,7 @@ async fn explain(served: &mock_replica::TestServer, what: &str) -> Vec<v1::Expla
         .items
 }
 
-fn ip_pool(name: &str, start: &str, end: &str) -> Action {
+pub(super) fn ip_pool(name: &str, start: &str, end: &str) -> Action {
     Action::PutPool(PutPool {
         pool: PoolId {
             kind: PoolKind::IpPool,
