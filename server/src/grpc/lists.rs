@@ -208,10 +208,13 @@ pub fn list_egresses(
     let rows = rows.take_while(|(key, _)| name.is_empty() || ***key == **name);
     let shown = rows.map(|(name, row)| {
         let wanted = (pool.is_empty() || of_pool(row)) && (node.is_empty() || on_node(row));
-        with_read_cost(
-            name,
-            wanted.then(|| views::encode_egress(ledger, name, row, &mut unplaced)),
-        )
+        let explained = unplaced.count_pools();
+        let item = wanted.then(|| views::encode_egress(ledger, name, row, &mut unplaced));
+
+        // Finding out why a pool's IPs have no Node reads every Node.
+        let nodes_read = (unplaced.count_pools() - explained) * tables.nodes().len();
+        let (name, cost, item) = with_read_cost(name, item);
+        (name, cost + nodes_read, item)
     });
     part.fill_page_from_rows(shown, ToString::to_string)
 }

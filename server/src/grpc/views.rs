@@ -450,6 +450,10 @@ pub fn encode_ordinals(
 pub struct Unplaced(BTreeMap<Name, String>);
 
 impl Unplaced {
+    pub fn count_pools(&self) -> usize {
+        self.0.len()
+    }
+
     /// `1 NotReady, 4 SelectorMismatch`.
     fn reason_for(&mut self, ledger: &Ledger, pool: &Name, address: IpAddr) -> String {
         let count =

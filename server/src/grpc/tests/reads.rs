@@ -507,3 +507,25 @@ async fn status_and_check_describe_the_replica() {
         (&status.digest, &status.digest)
     );
 }
+
+#[tokio::test]
+async fn a_page_of_unplaced_egresses_ends_once_their_reasons_have_read_many_nodes() {
+    let served = TestServer::start().await;
+    let mut actions: Vec<_> = (0..1_000)
+        .map(|nth| node(&format!("n{nth}"), false))
+        .collect();
+    for nth in 0..20 {
+        let name = format!("p{nth:02}");
+        actions.push(external_pool(&name, &format!("10.1.{nth}.0/24")));
+        actions.push(egress(&name, &name));
+    }
+    served.apply(&actions).await;
+
+    let request = v1::ListEgressesRequest::default();
+    let page = served
+        .client()
+        .list_egresses(request)
+        .await
+        .expect("a page");
+    assert_eq!((page.items.len(), &*page.next_page_token), (16, "p15"));
+}
