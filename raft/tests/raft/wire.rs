@@ -357,13 +357,15 @@ async fn stopped(cluster: &Cluster, follower: &str, index: u64) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_entry_that_cannot_be_read_stops_the_replica() {
     let (cluster, follower, index) = quiescent().await;
-    let answer = append(&cluster, &follower, index, b"from a later release".to_vec())
-        .await
-        .expect("the replica answers");
-    assert!(
-        matches!(answer, Some(pb::append_response::Result::Done(_))),
-        "the entry is in the log: {answer:?}"
-    );
+    // The entry is acknowledged and applied after the same sync, so the replica may stop first.
+    match append(&cluster, &follower, index, b"from a later release".to_vec()).await {
+        Ok(answer) => assert!(
+            matches!(answer, Some(pb::append_response::Result::Done(_))),
+            "the entry is in the log: {answer:?}"
+        ),
+        Err(status) => assert!(status.message().contains("cannot be read"), "{status}"),
+    }
+
     let why = stopped(&cluster, &follower, index).await;
     assert!(
         why.contains(&format!("entry {} cannot be read", index + 1)),
