@@ -90,7 +90,14 @@ fn an_ordinary_user_packs_libraries_from_a_read_only_directory() {
     // The layer is an uncompressed archive within the image.
     let image = sh.read_binary_file("holdfast.tar").unwrap();
     let image = String::from_utf8_lossy(&image);
-    for file in ["lib64/libone.so", "lib64/libtwo.so", "ca-certificates.crt"] {
-        assert!(image.contains(file), "{file}");
+    let find_directory = |file: &str| {
+        let mut names = image.split('\0');
+        names.find_map(|name| name.strip_suffix(&format!("/{file}")))
+    };
+    assert_eq!(find_directory("ca-certificates.crt"), Some("etc/ssl/certs"));
+
+    let searched = find_directory("libc.so.6").expect("the C library is packed");
+    for library in ["libone.so", "libtwo.so"] {
+        assert_eq!(find_directory(library), Some(searched), "{library}");
     }
 }
