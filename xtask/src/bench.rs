@@ -13,7 +13,14 @@ use crate::{build, dist, prerequisites, tiers};
 /// The benchmarks of the table, in its order. Each takes `--rows FILE` and `--quick`.
 const TABLE: [&str; 3] = ["fleet", "gateway", "cluster"];
 /// The benchmarks that need etcd or an API server.
-const WITH_SERVERS: [&str; 5] = ["gateway", "cluster", "bridge", "status_bytes", "pods"];
+const WITH_SERVERS: [&str; 6] = [
+    "gateway",
+    "cluster",
+    "bridge",
+    "growth",
+    "status_bytes",
+    "pods",
+];
 
 #[derive(Args)]
 pub struct Bench {
@@ -23,7 +30,7 @@ pub struct Bench {
     /// Measure this holdfast binary instead
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Run fleet, gateway or cluster for less than a minute each, to see that they work
+    /// Run fleet, gateway, cluster or growth at small sizes, to see that they work
     #[arg(long)]
     quick: bool,
     /// The benchmark's own arguments

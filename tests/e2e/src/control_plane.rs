@@ -338,6 +338,11 @@ impl ControlPlane {
             .expect("is a text")
     }
 
+    /// The administrator's kubeconfig.
+    pub fn admin_kubeconfig(&self) -> &Path {
+        &self.kubeconfig
+    }
+
     /// A kubeconfig for the user whose token this file has.
     pub fn kubeconfig_for(&self, token_file: &Path) -> String {
         kubeconfig(
