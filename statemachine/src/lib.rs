@@ -27,8 +27,8 @@
 //! | `dry_run`, `store` | a private copy of the ledger, and its rows and history in sled |
 //!
 //! Beside these, `pool_spec` validates a pool, `rules` has the cluster versions, `time_note` says
-//! whether the ledger's time may lag, `keys` encodes sled's keys, and `run_set` finds runs of free
-//! IPs.
+//! whether the ledger's time may lag, `keys` encodes sled's keys, `sets` is a multimap, and
+//! `run_set` finds runs of free IPs.
 
 pub mod address;
 pub mod address_user;
@@ -65,6 +65,7 @@ pub mod scheduler;
 mod selector_text;
 pub mod session;
 pub mod set_aside;
+mod sets;
 mod settings;
 mod stamp;
 pub mod store;

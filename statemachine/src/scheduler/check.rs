@@ -1,8 +1,10 @@
 //! Consistency checks of the scheduler's indexes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::Scheduler;
+use super::label_index::LabelIndex;
+use super::node::{Node, RingKey};
 use crate::settings::Policy;
 
 impl Scheduler {
@@ -11,36 +13,7 @@ impl Scheduler {
     /// that no unassigned address could have a Node.
     pub fn check(&self) -> Vec<String> {
         let mut wrong = self.check_address_indexes();
-        for (id, ring) in self.rings.iter() {
-            wrong.extend(ring.check(&self.nodes, |node| node.capacity(self.default_capacity)));
-            let pools = self
-                .pools
-                .iter()
-                .filter(|(_, pool)| pool.ring == Some(id))
-                .count();
-            let unready = self
-                .nodes
-                .iter()
-                .filter(|(_, node)| node.is_unready_for(&ring.key))
-                .count();
-            let listed = self
-                .nodes
-                .iter()
-                .filter(|(_, node)| node.unready_in.contains(&id))
-                .count();
-            if (unready, listed) != (ring.unready as usize, unready) {
-                wrong.push(format!(
-                    "a ring counts {} Nodes that are not ready of {unready}",
-                    ring.unready
-                ));
-            }
-            if pools != ring.pools as usize || pools == 0 {
-                wrong.push(format!(
-                    "a ring counts {} pools and has {pools}",
-                    ring.pools
-                ));
-            }
-        }
+        self.check_rings(&mut wrong);
         self.check_ring_memberships(&mut wrong);
         self.check_exclusions(&mut wrong);
         let is_placed = match self.policy {
@@ -121,14 +94,52 @@ impl Scheduler {
         wrong
     }
 
+    fn check_rings(&self, wrong: &mut Vec<String>) {
+        let mut pools_by_ring = BTreeMap::<u32, u32>::new();
+        for ring in self.pools.iter().filter_map(|(_, pool)| pool.ring) {
+            *pools_by_ring.entry(ring).or_default() += 1;
+        }
+
+        for (id, ring) in self.rings.iter() {
+            wrong.extend(ring.check(&self.nodes, |node| node.capacity(self.default_capacity)));
+
+            let nodes = self.labels.list_nodes(id).into_iter();
+            let unready = nodes
+                .filter(|node| self.nodes[*node].is_unready_for(&ring.key))
+                .count();
+            if unready != ring.unready as usize {
+                wrong.push(format!(
+                    "a ring counts {} Nodes that are not ready of {unready}",
+                    ring.unready
+                ));
+            }
+
+            let pools = pools_by_ring.get(&id).copied().unwrap_or(0);
+            if pools != ring.pools || pools == 0 {
+                wrong.push(format!(
+                    "a ring counts {} pools and has {pools}",
+                    ring.pools
+                ));
+            }
+        }
+    }
+
     fn check_ring_memberships(&self, wrong: &mut Vec<String>) {
-        for (_, node) in self.nodes.iter() {
-            let seats: BTreeSet<u32> = node.seats.iter().map(|seat| seat.ring).collect();
-            let fits = self
-                .rings
-                .iter()
-                .filter(|(_, ring)| node.belongs_in_ring(&ring.key));
-            if !seats.iter().copied().eq(fits.map(|(id, _)| id)) || seats.len() != node.seats.len()
+        let mut labels = LabelIndex::default();
+        for (id, node) in self.nodes.iter() {
+            labels.update_node(id, None, node.labels());
+
+            let rings = self.labels.list_rings(node.labels().into_iter().flatten());
+            let has_exactly = |mut listed: Vec<u32>, fits: fn(&Node, &RingKey) -> bool| {
+                listed.sort_unstable();
+                rings
+                    .iter()
+                    .filter(|ring| fits(node, &self.rings[**ring].key))
+                    .eq(&listed)
+            };
+            let seats = node.seats.iter().map(|seat| seat.ring).collect();
+            if !has_exactly(seats, Node::belongs_in_ring)
+                || !has_exactly(node.unready_in.clone(), Node::is_unready_for)
             {
                 wrong.push(format!(
                     "{} is not in the rings where it belongs",
@@ -138,6 +149,10 @@ impl Scheduler {
             if node.input.is_none() && node.hosted.is_empty() {
                 wrong.push(format!("{} is deleted but still indexed", node.name));
             }
+        }
+
+        if !labels.has_same_nodes(&self.labels) {
+            wrong.push("the index of labels is not that of the Nodes".to_owned());
         }
     }
 

@@ -3,6 +3,7 @@
 //! No update moves an IP, although a removed IP leaves its Node. Updates only mark the affected
 //! placements, and [`Scheduler::place`] or [`Scheduler::recompute`] acts on them.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::Scheduler;
@@ -82,12 +83,9 @@ impl Scheduler {
     /// Marks the ring's unready Nodes, because placements no longer stay on them.
     fn mark_unready_nodes_dirty(&mut self, ring: u32) {
         let unready = |node: &Node| node.unready_in.contains(&ring) && !node.hosted.is_empty();
-        self.dirty_nodes.extend(
-            self.nodes
-                .iter()
-                .filter(|(_, node)| unready(node))
-                .map(|(id, _)| id),
-        );
+        let nodes = self.labels.list_nodes(ring).into_iter();
+        self.dirty_nodes
+            .extend(nodes.filter(|id| unready(&self.nodes[*id])));
     }
 
     /// Declares a Node.
@@ -114,12 +112,20 @@ impl Scheduler {
     /// Replaces what is declared of a Node. A pool gets its own ring with its first exclusion, and
     /// loses it with its last.
     fn set_node_input(&mut self, id: u32, input: Option<NodeInput>) {
+        let previous_labels = self.nodes[id].labels();
+        let labels = input.as_ref().map(|input| &input.labels);
+        let rings = self
+            .labels
+            .list_rings(previous_labels.into_iter().chain(labels).flatten());
+        self.labels.update_node(id, previous_labels, labels);
+
         let now = input
             .as_ref()
             .map_or_default(|input| input.excluded.clone());
         let before = std::mem::replace(&mut self.nodes[id].input, input)
             .map_or_default(|input| input.excluded);
-        self.update_ring_memberships(id);
+        self.update_ring_memberships(id, &rings);
+
         for pool in now.symmetric_difference(&before) {
             let count = self.exclusions.remove(pool).unwrap_or(0);
             let count = if now.contains(pool) {
@@ -261,12 +267,14 @@ impl Scheduler {
         Some(name)
     }
 
-    /// Puts a Node into the rings to which it belongs now, and takes it out of the others.
-    pub(super) fn update_ring_memberships(&mut self, id: u32) {
+    /// Puts a Node into the rings to which it belongs now, and takes it out of the others. `rings`
+    /// must include all that select the Node, and all that did before its change.
+    fn update_ring_memberships(&mut self, id: u32, rings: &BTreeSet<u32>) {
         self.needs_recompute = true;
 
         let mut recovered = Vec::new();
-        for (ring_id, ring) in self.rings.iter_mut() {
+        for &ring_id in rings {
+            let ring = &mut self.rings[ring_id];
             let was_disrupted = ring.is_disrupted(self.unready_share);
             let unready = self.nodes[id].is_unready_for(&ring.key);
             match (
@@ -415,26 +423,19 @@ impl Scheduler {
         }
         let id = self.rings.insert(Ring::new(key.clone()));
         self.ring_ids.insert(key.clone(), id);
-        let members: Vec<u32> = self
-            .nodes
-            .iter()
-            .filter(|(_, node)| node.belongs_in_ring(key))
-            .map(|(id, _)| id)
-            .collect();
-        for node in members {
-            let room = self.nodes[node].load() < self.nodes[node].capacity(self.default_capacity);
-            let seat = self.rings[id].add_node(node, &self.nodes, room);
-            self.nodes[node]
-                .seats
-                .push(RingMembership { ring: id, seat });
-        }
-        for (_, node) in self
-            .nodes
-            .iter_mut()
-            .filter(|(_, node)| node.is_unready_for(key))
-        {
-            node.unready_in.push(id);
-            self.rings[id].unready += 1;
+        self.labels.add_ring(id, &key.selector);
+
+        for node in self.labels.list_nodes(id) {
+            if self.nodes[node].belongs_in_ring(key) {
+                let room = self.has_room(node);
+                let seat = self.rings[id].add_node(node, &self.nodes, room);
+                self.nodes[node]
+                    .seats
+                    .push(RingMembership { ring: id, seat });
+            } else if self.nodes[node].is_unready_for(key) {
+                self.nodes[node].unready_in.push(id);
+                self.rings[id].unready += 1;
+            }
         }
         id
     }
@@ -463,10 +464,11 @@ impl Scheduler {
         let ring = self.rings.remove(id);
         self.ring_ids.remove(&ring.key);
         self.pending_rings.remove(&id);
-        for (_, node) in self.nodes.iter_mut() {
-            node.seats.retain(|seat| seat.ring != id);
-            node.unready_in.retain(|ring| *ring != id);
+        for node in self.labels.list_nodes(id) {
+            self.nodes[node].seats.retain(|seat| seat.ring != id);
+            self.nodes[node].unready_in.retain(|ring| *ring != id);
         }
+        self.labels.remove_ring(id);
     }
 }
 

@@ -20,6 +20,7 @@ mod check;
 mod decision;
 mod declare;
 mod explanation;
+mod label_index;
 mod levels;
 mod node;
 mod operate;
@@ -41,6 +42,7 @@ pub use self::node::NodeInput;
 pub use self::zones::zone;
 
 use self::address::{Address, Egress, Order, Pool};
+use self::label_index::LabelIndex;
 use self::node::{LARGEST_CAPACITY, Node, RingKey};
 use self::ring::Ring;
 use self::slab::Slab;
@@ -66,6 +68,7 @@ pub struct Scheduler {
     pool_ids: Lookup<Name>,
     rings: Slab<Ring>,
     ring_ids: BTreeMap<RingKey, u32>,
+    labels: LabelIndex,
     /// How many Nodes are excluded from each pool, declared or not. No count is 0.
     exclusions: BTreeMap<Name, u32>,
     egresses: Slab<Egress>,
@@ -107,6 +110,7 @@ impl Scheduler {
             pool_ids: Lookup::default(),
             rings: Slab::new(),
             ring_ids: BTreeMap::new(),
+            labels: LabelIndex::default(),
             exclusions: BTreeMap::new(),
             egresses: Slab::new(),
             egress_ids: Lookup::default(),

@@ -76,6 +76,11 @@ impl Node {
         self.input.as_ref().map(|input| input.life)
     }
 
+    /// `None` if it is gone.
+    pub fn labels(&self) -> Option<&BTreeMap<Name, Name>> {
+        self.input.as_ref().map(|input| &input.labels)
+    }
+
     pub fn load(&self) -> u32 {
         u32::try_from(self.hosted.len()).expect("addresses have u32 ids")
     }

@@ -77,7 +77,7 @@ impl Scheduler {
         before
     }
 
-    fn has_room(&self, node: u32) -> bool {
+    pub(super) fn has_room(&self, node: u32) -> bool {
         let node = &self.nodes[node];
         node.load() < node.capacity(self.default_capacity)
     }

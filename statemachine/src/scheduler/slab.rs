@@ -46,13 +46,6 @@ impl<T> Slab<T> {
             .zip(&self.items)
             .filter_map(|(id, item)| Some((id, item.as_ref()?)))
     }
-
-    /// All values by id, which is an order that must not be visible outside.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
-        (0..)
-            .zip(&mut self.items)
-            .filter_map(|(id, item)| Some((id, item.as_mut()?)))
-    }
 }
 
 impl<T> Index<u32> for Slab<T> {

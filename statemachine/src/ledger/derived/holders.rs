@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::runs::{Block, Runs};
-use super::sets::remove_from;
 use crate::holder::Holder;
 use crate::object::StatefulSetId;
 use crate::packed::{PackedSet, pack_enum};
+use crate::sets::remove_from;
 use crate::{Family, Name};
 
 /// An owner of addresses: R4.4.

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::sets::{insert_into, remove_from};
 use crate::command::Kubelet;
 use crate::row::{LostPod, LostRow, NodeRow};
+use crate::sets::{insert_into, remove_from};
 use crate::{Millis, Name, Tables};
 
 /// Whether the deleted Pods of a Node have terminated. Later variants allow them to run longer.

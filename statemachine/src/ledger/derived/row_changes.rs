@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::sets::{insert_into, remove_from};
 use super::waiters::Waiter;
 use super::{Deadline, Derive, Derived};
 use crate::attachment::AttachmentId;
@@ -18,6 +17,7 @@ use crate::row::{
     ReservationRow, RetiredRow, RunningRow, SetAsideReason,
 };
 use crate::session::{ExclusionRow, Liveness, Session};
+use crate::sets::{insert_into, remove_from};
 use crate::settings::Settings;
 use crate::time_note::build_doubt_key;
 use crate::witness::Witnesses;

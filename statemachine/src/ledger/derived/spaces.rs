@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::sets::{insert_into, remove_from};
 use crate::free_space::FreeSpace;
 use crate::object::{PoolId, StatefulSetId};
 use crate::row::CoolingRow;
 use crate::row::RememberedRow;
+use crate::sets::{insert_into, remove_from};
 use crate::{Family, Range, Tables};
 
 /// The free space of all pools. Effective and retired ranges never overlap, because overlapping

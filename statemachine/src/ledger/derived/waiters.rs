@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::sets::{insert_into, remove_from};
 use super::shares::NamespaceUsage;
 use super::spaces::Spaces;
 use crate::object::{PoolId, StatefulSetId};
+use crate::sets::{insert_into, remove_from};
 use crate::{Name, Revision};
 
 /// A pending request.

@@ -3,10 +3,10 @@
 
 use std::net::IpAddr;
 
-use super::sets::{insert_into, remove_from};
 use super::{Derive, Derived};
 use crate::address_user::{AddressUser, NamedAddresses};
 use crate::row::{Clock, NodeAddresses, PoolExclusions};
+use crate::sets::{insert_into, remove_from};
 use crate::{Mode, Name, PoolId, Range, Tables, Withheld, pool_spec, rules};
 
 impl Derive for Clock {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn insert_into<K: Ord + Clone, V: Ord>(
+pub(crate) fn insert_into<K: Ord + Clone, V: Ord>(
     sets: &mut BTreeMap<K, BTreeSet<V>>,
     key: &K,
     value: V,
@@ -15,7 +15,7 @@ pub(super) fn insert_into<K: Ord + Clone, V: Ord>(
 }
 
 /// Takes a value out of the set of a key. The set goes with its last value.
-pub(super) fn remove_from<K: Ord, V: Ord>(sets: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: &V) {
+pub(crate) fn remove_from<K: Ord, V: Ord>(sets: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: &V) {
     if let Some(set) = sets.get_mut(key) {
         set.remove(value);
         if set.is_empty() {
