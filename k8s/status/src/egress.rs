@@ -246,7 +246,7 @@ pub(super) fn describe_unassigned(ledger: &Ledger, address: IpAddr) -> String {
     // A count of the other Nodes would rewrite every such Egress whenever a Node joins or leaves.
     let why = Explanation {
         selector_mismatch: 0,
-        ..ledger.explain_address(address).unwrap_or_default()
+        ..ledger.count_nodes_for(address)
     };
 
     let tests = count_ineligible_nodes(&why);

@@ -15,7 +15,7 @@ use super::explain_address::{
     describe_floating_ips, describe_placement, describe_users, describe_wait, explain_address,
     new_explanation, node_eligibility,
 };
-use super::views::{self, Unplaced};
+use super::views;
 use crate::wire::words::counted;
 use crate::wire::{self, Invalid, Wire};
 
@@ -485,7 +485,7 @@ fn explain_owner(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
 
 /// One explanation for each address of an Egress.
 fn explain_egress(ledger: &Ledger, name: &Name, row: &EgressRow) -> Vec<v1::Explanation> {
-    let shown = views::encode_egress(ledger, name, row, &mut Unplaced::default());
+    let shown = views::encode_egress(ledger, name, row);
     let one = |(position, it): (usize, &v1::EgressAddress)| {
         let which = match &it.address {
             Some(address) => format!(", address {address},"),

@@ -14,7 +14,7 @@ use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{Ledger, Mode, Name, PoolId, Range, pool_spec};
 
 use super::lost_pods::is_pod_gone;
-use super::views::{self, Unplaced};
+use super::views;
 use crate::wire::words::{interface_of, time};
 
 /// `text` continues a sentence that begins with the object's kind and name.
@@ -127,7 +127,7 @@ fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1:
             .iter()
             .position(|item| item.granted() == Some(address))
     {
-        let shown = views::encode_egress(ledger, name, egress, &mut Unplaced::default());
+        let shown = views::encode_egress(ledger, name, egress);
         text = format!(
             "{text}; it {}",
             describe_placement(ledger, &shown.addresses[position])

@@ -12,7 +12,7 @@ use holdfast_statemachine::row::{EgressItemRow, EgressRow, GrantRow, Holder};
 use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind};
 
 use super::page::{self, PageRequest};
-use super::views::{self, Unplaced};
+use super::views;
 use crate::wire::{Invalid, Subject, Wire, Within};
 
 /// The items of one page, and the token of the next page.
@@ -200,7 +200,6 @@ pub fn list_egresses(
             .filter_map(node_of)
             .any(|on| **on == **node)
     };
-    let mut unplaced = Unplaced::default();
     let rows = tables.egresses().range(range_after(
         non_empty_name(&part.after),
         non_empty_name(name),
@@ -208,13 +207,10 @@ pub fn list_egresses(
     let rows = rows.take_while(|(key, _)| name.is_empty() || ***key == **name);
     let shown = rows.map(|(name, row)| {
         let wanted = (pool.is_empty() || of_pool(row)) && (node.is_empty() || on_node(row));
-        let explained = unplaced.count_pools();
-        let item = wanted.then(|| views::encode_egress(ledger, name, row, &mut unplaced));
-
-        // Finding out why a pool's IPs have no Node reads every Node.
-        let nodes_read = (unplaced.count_pools() - explained) * tables.nodes().len();
-        let (name, cost, item) = with_read_cost(name, item);
-        (name, cost + nodes_read, item)
+        with_read_cost(
+            name,
+            wanted.then(|| views::encode_egress(ledger, name, row)),
+        )
     });
     part.fill_page_from_rows(shown, ToString::to_string)
 }

@@ -157,8 +157,8 @@ fn revision_age(store: &Store, revision: Revision) -> Option<Duration> {
     Some(Duration::from_millis(now.saturating_sub(at)))
 }
 
-/// `pools` has, for each pool, one unassigned egress IP and the number of them. An explanation
-/// scans every Node, and is the same for all IPs of one pool (R11.1).
+/// `pools` has, for each pool, one unassigned egress IP and the number of them. The reason is the
+/// same for all IPs of one pool (R11.1).
 fn count_unplaced_by_reason(
     store: &Store,
     pools: impl Iterator<Item = (IpAddr, u64)>,
@@ -169,9 +169,7 @@ fn count_unplaced_by_reason(
         .collect();
 
     for (address, count) in pools {
-        let explanation = store
-            .read(|ledger| ledger.explain_address(address))
-            .unwrap_or_default();
+        let explanation = store.read(|ledger| ledger.count_nodes_for(address));
         if let Some((reason, _)) = unplaced_reasons(&explanation)
             .into_iter()
             .find(|(_, holds)| *holds)

@@ -444,50 +444,28 @@ pub fn encode_ordinals(
     listed.into_iter().take(limit).map(one).collect()
 }
 
-/// Caches, per pool, why its egress IPs have no Node. The reasons are the same for all IPs of a
-/// pool.
-#[derive(Debug, Default)]
-pub struct Unplaced(BTreeMap<Name, String>);
-
-impl Unplaced {
-    pub fn count_pools(&self) -> usize {
-        self.0.len()
-    }
-
-    /// `1 NotReady, 4 SelectorMismatch`.
-    fn reason_for(&mut self, ledger: &Ledger, pool: &Name, address: IpAddr) -> String {
-        let count =
-            || format_ineligible_counts(&ledger.explain_address(address).unwrap_or_default());
-        self.0.entry(pool.clone()).or_insert_with(count).clone()
-    }
-}
-
 /// Says how many Nodes fail each eligibility check for an unassigned egress IP.
 pub fn format_ineligible_counts(nodes: &Explanation) -> String {
     let counts = holdfast_k8s_status::count_ineligible_nodes(nodes);
-    let counts = counts
+    let counts: Vec<String> = counts
         .iter()
         .filter(|(nodes, _)| *nodes > 0)
-        .map(|(nodes, test)| format!("{nodes} {test}"));
-    if nodes.nodes.is_empty() {
+        .map(|(nodes, test)| format!("{nodes} {test}"))
+        .collect();
+    if counts.is_empty() {
         "no Nodes exist".to_owned()
     } else {
-        counts.collect::<Vec<_>>().join(", ")
+        counts.join(", ")
     }
 }
 
-pub fn encode_egress(
-    ledger: &Ledger,
-    name: &Name,
-    row: &EgressRow,
-    unplaced: &mut Unplaced,
-) -> v1::Egress {
+pub fn encode_egress(ledger: &Ledger, name: &Name, row: &EgressRow) -> v1::Egress {
     let items = row.items.iter().zip(0..);
     v1::Egress {
         name: name.to_string(),
         source: row.source.to_string(),
         addresses: items
-            .map(|(item, position)| encode_egress_address(ledger, (name, position), item, unplaced))
+            .map(|(item, position)| encode_egress_address(ledger, (name, position), item))
             .collect(),
         annotations: to_owned_keys(egress_annotations(ledger.tables(), name)),
     }
@@ -497,7 +475,6 @@ fn encode_egress_address(
     ledger: &Ledger,
     (egress, position): (&Name, u32),
     item: &EgressItemRow,
-    unplaced: &mut Unplaced,
 ) -> v1::EgressAddress {
     let tables = ledger.tables();
     let granted = item.granted();
@@ -513,9 +490,10 @@ fn encode_egress_address(
             "Waiting",
             waiting.as_ref().map_or_default(|wait| wait.text.clone()),
         ),
-        (Some(pool), Some(address), None) => {
-            ("Unplaced", unplaced.reason_for(ledger, pool, address))
-        }
+        (_, Some(address), None) => (
+            "Unplaced",
+            format_ineligible_counts(&ledger.count_nodes_for(address)),
+        ),
         (.., Some(row)) => (
             if row.pinned { "Pinned" } else { "Placed" },
             if stays {

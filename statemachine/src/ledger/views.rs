@@ -135,6 +135,11 @@ impl Ledger {
         self.scheduler().explain(address)
     }
 
+    /// How many Nodes fail which test for an egress IP without a Node. It reads no Node.
+    pub fn count_nodes_for(&self, address: IpAddr) -> Explanation {
+        self.scheduler().count_nodes(address).unwrap_or_default()
+    }
+
     /// The egress IPs that a Node hosts, ascending.
     pub fn egress_ips_on(&self, node: &Name) -> Vec<IpAddr> {
         let mut carried = self.scheduler().addresses_on(node);

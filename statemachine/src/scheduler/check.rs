@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::Scheduler;
 use super::label_index::LabelIndex;
 use super::node::{Node, RingKey};
+use super::{Explanation, Scheduler};
 use crate::settings::Policy;
 
 impl Scheduler {
@@ -103,10 +103,19 @@ impl Scheduler {
         for (id, ring) in self.rings.iter() {
             wrong.extend(ring.check(&self.nodes, |node| node.capacity(self.default_capacity)));
 
-            let nodes = self.labels.list_nodes(id).into_iter();
-            let unready = nodes
-                .filter(|node| self.nodes[*node].is_unready_for(&ring.key))
-                .count();
+            let mut unready = 0;
+            let mut selected = Explanation::default();
+            for node in self.labels.list_nodes(id) {
+                unready += usize::from(self.nodes[node].is_unready_for(&ring.key));
+                if self.nodes[node].belongs_in_ring(&ring.key) {
+                    *selected.member_count_mut(self.has_room(node)) += 1;
+                } else if let Some(why) = self.nodes[node].why_left_out(&ring.key) {
+                    *selected.count_mut(Some(&why)) += 1;
+                }
+            }
+            if selected != ring.selected {
+                wrong.push("a ring's counts are not those of the Nodes that it selects".to_owned());
+            }
             if unready != ring.unready as usize {
                 wrong.push(format!(
                     "a ring counts {} Nodes that are not ready of {unready}",

@@ -118,12 +118,18 @@ impl Scheduler {
             .labels
             .list_rings(previous_labels.into_iter().chain(labels).flatten());
         self.labels.update_node(id, previous_labels, labels);
+        for &ring in &rings {
+            self.count_if_left_out(id, ring, -1);
+        }
 
         let now = input
             .as_ref()
             .map_or_default(|input| input.excluded.clone());
         let before = std::mem::replace(&mut self.nodes[id].input, input)
             .map_or_default(|input| input.excluded);
+        for &ring in &rings {
+            self.count_if_left_out(id, ring, 1);
+        }
         self.update_ring_memberships(id, &rings);
 
         for pool in now.symmetric_difference(&before) {
@@ -139,6 +145,15 @@ impl Scheduler {
             if let Some(&pool) = self.pool_ids.get(pool) {
                 self.update_pool_ring(pool);
             }
+        }
+    }
+
+    /// Changes the count of the test that a Node fails, if a ring selects it in vain.
+    fn count_if_left_out(&mut self, node: u32, ring: u32, change: i32) {
+        let ring = &mut self.rings[ring];
+        if let Some(why) = self.nodes[node].why_left_out(&ring.key) {
+            let count = ring.selected.count_mut(Some(&why));
+            *count = count.saturating_add_signed(change);
         }
     }
 
@@ -426,6 +441,7 @@ impl Scheduler {
         self.labels.add_ring(id, &key.selector);
 
         for node in self.labels.list_nodes(id) {
+            self.count_if_left_out(node, id, 1);
             if self.nodes[node].belongs_in_ring(key) {
                 let room = self.has_room(node);
                 let seat = self.rings[id].add_node(node, &self.nodes, room);

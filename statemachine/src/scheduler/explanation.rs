@@ -34,7 +34,49 @@ pub struct Explanation {
     pub nodes: Vec<(Name, Option<Ineligible>)>,
 }
 
+impl Explanation {
+    /// The count of the Nodes that fail this test first, or that pass all.
+    pub(super) fn count_mut(&mut self, why: Option<&Ineligible>) -> &mut u32 {
+        match why {
+            None => &mut self.eligible,
+            Some(Ineligible::NotReady) => &mut self.not_ready,
+            Some(Ineligible::NoAgent) => &mut self.no_agent,
+            Some(Ineligible::NotLinux) => &mut self.not_linux,
+            Some(Ineligible::SelectorMismatch) => &mut self.selector_mismatch,
+            Some(Ineligible::Drained) => &mut self.drained,
+            Some(Ineligible::Excluded) => &mut self.excluded,
+            Some(Ineligible::AtCapacity { .. }) => &mut self.at_capacity,
+        }
+    }
+
+    /// The count of a ring's members with room, or of those without.
+    pub(super) fn member_count_mut(&mut self, has_room: bool) -> &mut u32 {
+        if has_room {
+            &mut self.eligible
+        } else {
+            &mut self.at_capacity
+        }
+    }
+}
+
 impl Scheduler {
+    /// The counts of [`Scheduler::explain`] for an address without a Node, in constant time. It
+    /// lists no Node. `None` if there is no such address.
+    pub fn count_nodes(&self, ip: IpAddr) -> Option<Explanation> {
+        let ring = self.ring_of(*self.address_ids.get(&ip)?);
+        let mut counts = ring.map_or_default(|ring| self.rings[ring].selected.clone());
+
+        let selected = counts.not_ready
+            + counts.no_agent
+            + counts.not_linux
+            + counts.drained
+            + counts.excluded
+            + counts.at_capacity
+            + counts.eligible;
+        counts.selector_mismatch = self.labels.count_nodes() - selected;
+        Some(counts)
+    }
+
     /// Explains an address as things are now. `None` if there is no such address.
     pub fn explain(&self, ip: IpAddr) -> Option<Explanation> {
         let address = *self.address_ids.get(&ip)?;
@@ -60,16 +102,7 @@ impl Scheduler {
             } else {
                 Some(Ineligible::SelectorMismatch)
             };
-            *match why {
-                None => &mut explanation.eligible,
-                Some(Ineligible::NotReady) => &mut explanation.not_ready,
-                Some(Ineligible::NoAgent) => &mut explanation.no_agent,
-                Some(Ineligible::NotLinux) => &mut explanation.not_linux,
-                Some(Ineligible::SelectorMismatch) => &mut explanation.selector_mismatch,
-                Some(Ineligible::Drained) => &mut explanation.drained,
-                Some(Ineligible::Excluded) => &mut explanation.excluded,
-                Some(Ineligible::AtCapacity { .. }) => &mut explanation.at_capacity,
-            } += 1;
+            *explanation.count_mut(why.as_ref()) += 1;
             explanation.nodes.push((name.clone(), why));
         }
         Some(explanation)

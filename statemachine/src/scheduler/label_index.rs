@@ -65,6 +65,10 @@ impl LabelIndex {
         }
     }
 
+    pub fn count_nodes(&self) -> u32 {
+        u32::try_from(self.declared_nodes.len()).expect("Nodes have u32 ids")
+    }
+
     /// The Nodes that a ring may select.
     pub fn list_nodes(&self, ring: u32) -> BTreeSet<u32> {
         let Some(labels) = self.labels_by_ring.get(&ring) else {

@@ -141,6 +141,14 @@ impl Node {
             .is_none()
     }
 
+    /// Why it is not in a ring that selects it. `None` if it is a member, or is not selected.
+    pub fn why_left_out(&self, key: &RingKey) -> Option<Ineligible> {
+        if !key.selector.matches(self.labels()?) {
+            return None;
+        }
+        self.why_ineligible(Some(&key.selector), key.pool.as_ref())
+    }
+
     /// Whether only its readiness keeps it out of this ring.
     pub fn is_unready_for(&self, key: &RingKey) -> bool {
         self.life() == Some(Life::NotReady)

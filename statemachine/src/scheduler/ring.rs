@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::address::Order;
+use super::explanation::Explanation;
 use super::levels::Levels;
 use super::node::{Node, RingKey};
 use super::ring_points::{Insertion, Removal, RingPoints};
@@ -17,6 +18,9 @@ pub(super) struct Ring {
     pub pools: u32,
     /// Nodes that would be members if they were ready.
     pub unready: u32,
+    /// How many of the Nodes that the selector matches fail which test. The ring counts its
+    /// members, and the scheduler the others.
+    pub selected: Explanation,
     /// Addresses of these pools without a Node.
     pub unassigned: BTreeMap<Order, u32>,
     circle: RingPoints,
@@ -43,6 +47,7 @@ impl Ring {
             key,
             pools: 0,
             unready: 0,
+            selected: Explanation::default(),
             unassigned: BTreeMap::new(),
             circle: RingPoints::new(),
             members: Slab::new(),
@@ -65,6 +70,7 @@ impl Ring {
 
     /// Adds a Node. Returns its seat.
     pub fn add_node(&mut self, node: u32, nodes: &Slab<Node>, room: bool) -> u32 {
+        *self.selected.member_count_mut(room) += 1;
         let new = &nodes[node];
         let seat = self.members.insert(Member {
             node,
@@ -105,7 +111,8 @@ impl Ring {
                 .set_open(point, next_owner, self.members[next_owner].room);
             self.update_level(next_owner);
         }
-        self.members.remove(seat);
+        let member = self.members.remove(seat);
+        *self.selected.member_count_mut(member.room) -= 1;
     }
 
     /// A member's load, or whether it has room, changed.
@@ -114,6 +121,8 @@ impl Ring {
         let member = &mut self.members[seat];
         member.load = load;
         if member.room != room {
+            *self.selected.member_count_mut(member.room) -= 1;
+            *self.selected.member_count_mut(room) += 1;
             member.room = room;
             for &point in points {
                 self.circle.set_open(point, seat, room);

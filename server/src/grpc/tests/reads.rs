@@ -509,7 +509,7 @@ async fn status_and_check_describe_the_replica() {
 }
 
 #[tokio::test]
-async fn a_page_of_unplaced_egresses_ends_once_their_reasons_have_read_many_nodes() {
+async fn many_nodes_do_not_shorten_a_page_of_unplaced_egresses() {
     let served = TestServer::start().await;
     let mut actions: Vec<_> = (0..1_000)
         .map(|nth| node(&format!("n{nth}"), false))
@@ -527,5 +527,6 @@ async fn a_page_of_unplaced_egresses_ends_once_their_reasons_have_read_many_node
         .list_egresses(request)
         .await
         .expect("a page");
-    assert_eq!((page.items.len(), &*page.next_page_token), (16, "p15"));
+    assert_eq!((page.items.len(), &*page.next_page_token), (20, ""));
+    assert_eq!(page.items[19].addresses[0].why, "1000 NotReady");
 }

@@ -328,7 +328,11 @@ impl Pair {
                 .keys()
                 .map(|node| (node.clone(), naive.explain(at, node)))
                 .collect();
-            assert_eq!(real.explain(address.ip).unwrap().nodes, nodes);
+            let mut explanation = real.explain(address.ip).unwrap();
+            assert_eq!(std::mem::take(&mut explanation.nodes), nodes);
+            if address.node.is_none() {
+                assert_eq!(real.count_nodes(address.ip), Some(explanation));
+            }
         }
         let homeless: Vec<IpAddr> = naive
             .addresses
