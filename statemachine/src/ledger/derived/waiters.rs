@@ -149,6 +149,8 @@ pub(in crate::ledger) enum Watch {
 #[derive(Clone, Debug, Default)]
 pub(in crate::ledger) struct Waiters {
     order: BTreeMap<Revision, Waiting>,
+    /// The pools among them. Each released address asks for these, however many others wait.
+    waiting_pools: BTreeMap<Revision, PoolId>,
     by_watch: BTreeMap<Watch, BTreeSet<Revision>>,
     /// The waiters to retry, because their needs may have changed.
     due: BTreeSet<Revision>,
@@ -174,7 +176,7 @@ struct Waiting {
 /// The waiters and their order follow from the rows. Everything else is only an optimization.
 impl PartialEq for Waiters {
     fn eq(&self, other: &Waiters) -> bool {
-        self.all().eq(other.all())
+        self.all().eq(other.all()) && self.waiting_pools == other.waiting_pools
     }
 }
 
@@ -192,10 +194,9 @@ impl Waiters {
 
     /// The waiting pools, by their first wait.
     pub(in crate::ledger) fn pools(&self) -> impl Iterator<Item = (Revision, &PoolId)> {
-        self.all().filter_map(|(since, waiter)| match waiter {
-            Waiter::Pool(pool) => Some((since, pool)),
-            _ => None,
-        })
+        self.waiting_pools
+            .iter()
+            .map(|(since, pool)| (*since, pool))
     }
 
     /// Adds, moves or removes a waiter.
@@ -211,13 +212,18 @@ impl Waiters {
         if let Some(since) = before {
             self.unwatch(since);
             self.order.remove(&since);
+            self.waiting_pools.remove(&since);
             self.due.remove(&since);
         }
         if let Some(since) = now {
+            let waiter = waiter();
+            if let Waiter::Pool(pool) = &waiter {
+                self.waiting_pools.insert(since, pool.clone());
+            }
             self.order.insert(
                 since,
                 Waiting {
-                    waiter: waiter(),
+                    waiter,
                     conditions: None,
                     watched: Vec::new(),
                 },
@@ -430,4 +436,20 @@ impl Waiters {
             remove_from(&mut self.by_watch, &watch, &since);
         }
     }
+}
+
+#[test]
+fn only_a_pool_that_still_waits_is_listed_among_the_pools() {
+    let pool = PoolId {
+        kind: crate::PoolKind::IpPool,
+        name: "pods".into(),
+    };
+    let mut waiters = Waiters::default();
+    waiters.update_waiter(None, Some(1), || Waiter::Item("web".into(), 0));
+    waiters.update_waiter(None, Some(2), || Waiter::Pool(pool.clone()));
+    waiters.update_waiter(Some(2), Some(3), || Waiter::Pool(pool.clone()));
+    assert_eq!(Vec::from_iter(waiters.pools()), [(3, &pool)]);
+
+    waiters.update_waiter(Some(3), None, || Waiter::Pool(pool.clone()));
+    assert_eq!((waiters.pools().count(), waiters.all().count()), (0, 1));
 }
