@@ -207,17 +207,9 @@ fn explain_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
         .naming(id)
         .filter(waits_for_it)
         .map(StatefulSetId::describe_owner);
-    let waits_for_it = |row: &EgressRow| {
-        row.items
-            .iter()
-            .any(|it| it.waiting.is_some() && it.pool.as_ref() == Some(&id.name))
-    };
-    let egresses = tables
-        .egresses()
-        .iter()
-        .filter(|(_, row)| id.kind == PoolKind::ExternalIpPool && waits_for_it(row));
+    let egresses = ledger.list_waiting_egresses(id).into_iter();
     let mut waiters: Vec<String> = sets
-        .chain(egresses.map(|(name, _)| format!("Egress {name}")))
+        .chain(egresses.map(|name| format!("Egress {name}")))
         .collect();
     let more = waiters.len().saturating_sub(NAMED_MAX);
     waiters.truncate(NAMED_MAX);

@@ -1,13 +1,14 @@
 //! Looks up the recorded identity of an object by name, for clients that reconcile their objects
 //! with the ledger.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::Ledger;
 use super::derived::holders::OwnerKey;
+use super::derived::waiters::Waiter;
 use crate::holder::Holder;
-use crate::object::{ObjectId, PoolId, Source, StatefulSetId};
+use crate::object::{ObjectId, PoolId, PoolKind, Source, StatefulSetId};
 use crate::row::{GrantRow, PoolUser};
 use crate::{Family, Name};
 
@@ -136,6 +137,21 @@ impl Ledger {
                 PoolUser::Reservation(id) => Some(id),
                 PoolUser::Egress(_) => None,
             })
+    }
+
+    /// The Egresses that wait for an address of a pool. It reads only the waiters.
+    pub fn list_waiting_egresses(&self, pool: &PoolId) -> BTreeSet<&Name> {
+        let mut names = BTreeSet::new();
+        for (_, waiter) in self.waiters().all() {
+            if let Waiter::Item(name, position) = waiter
+                && pool.kind == PoolKind::ExternalIpPool
+                && let Some(item) = self.egress_item(name, *position)
+                && item.pool.as_ref() == Some(&pool.name)
+            {
+                names.insert(name);
+            }
+        }
+        names
     }
 
     /// The StatefulSet and the ordinal to which a Pod of this name is bound, with the addresses of

@@ -530,3 +530,23 @@ async fn many_nodes_do_not_shorten_a_page_of_unplaced_egresses() {
     assert_eq!((page.items.len(), &*page.next_page_token), (20, ""));
     assert_eq!(page.items[19].addresses[0].why, "1000 NotReady");
 }
+
+#[tokio::test]
+async fn a_pool_is_explained_with_only_its_own_waiting_egresses_by_name() {
+    let served = TestServer::start().await;
+    let mut actions = vec![external_pool("full", "10.1.0.1/32")];
+    actions.extend(["holder", "z", "a"].map(|name| egress(name, "full")));
+    actions.push(egress("other", "missing"));
+    served.apply(&actions).await;
+
+    let request = v1::ExplainRequest {
+        what: "full".to_owned(),
+        ..v1::ExplainRequest::default()
+    };
+    let answer = served.client().explain(request).await.expect("it exists");
+    let text = &answer.items[0].text;
+    assert!(
+        text.ends_with("; Egress a, Egress z are waiting for it"),
+        "{text}"
+    );
+}
