@@ -16,7 +16,8 @@ use super::output::{self, Format, Json, ToJson};
 use super::table::Table;
 use crate::failure::Failure;
 
-/// A replica builds the whole list for each page, so the pages are as large as it allows.
+/// A replica builds the list again if the ledger changes between two pages, so the pages are as large
+/// as it allows.
 const PAGE_SIZE: u32 = 10_000;
 
 /// See `holdfast floating --help`.

@@ -4,7 +4,7 @@
 //!
 //! The ledger is locked for one Node or one reservation at a time, so a list may span revisions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -19,7 +19,6 @@ use holdfast_statemachine::row::{Holder, ReservationRow};
 use holdfast_statemachine::{Ledger, Name, PoolKind, Store, Tables};
 
 use super::batches::visit_in_batches;
-use super::lists::Page;
 use super::page::PageRequest;
 use crate::wire::{Invalid, Subject, Wire};
 
@@ -148,14 +147,15 @@ fn find_pod_name(ledger: &Ledger, address: IpAddr) -> Option<(Name, Name)> {
     }
 }
 
-/// One page of the rows that are of this Namespace, unless it is empty, and match all subjects.
+/// The rows from a page on that are of this Namespace, unless it is empty, and match all subjects.
+/// Each comes with its page token.
 pub fn list_floating_ips(
     store: &Store,
     verdicts: &Verdicts,
     page: &PageRequest,
     namespace: &str,
     of: &[Subject],
-) -> Result<Page<v1::FloatingIpStatus>, Invalid> {
+) -> Result<VecDeque<(String, v1::FloatingIpStatus)>, Invalid> {
     let after: Option<RowKey> = if page.after.is_empty() {
         None
     } else {
@@ -177,7 +177,7 @@ pub fn list_floating_ips(
             let token = serde_json::to_string(&key).expect("a key consists of texts");
             (token, encode_row(&key, row))
         });
-    Ok(page.fill_page(items))
+    Ok(items.collect())
 }
 
 /// Counts the floating IPs of running Pods that only an operator can repair.

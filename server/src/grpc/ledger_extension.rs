@@ -8,6 +8,7 @@ use holdfast_bridge::pods::PodView;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::floating_ips::{Verdicts, list_floating_ips};
+use super::floating_pages::{FloatingPages, RemainingRows};
 use super::ledger::{LedgerService, ResponseStream, RpcResult, parse_subjects};
 use super::page::PageRequest;
 use super::replica::Replica;
@@ -19,6 +20,7 @@ pub struct ExtensionService<R> {
     pub ledger: Arc<LedgerService<R>>,
     /// `None` without a Kubernetes bridge.
     pub pods: Option<Arc<PodView>>,
+    pub floating_pages: FloatingPages,
 }
 
 impl<R> ExtensionService<R> {
@@ -59,26 +61,31 @@ impl<R: Replica> LedgerExtension for ExtensionService<R> {
         request: Request<v1::ListFloatingIpsRequest>,
     ) -> RpcResult<v1::ListFloatingIpsResponse> {
         let (metadata, _, request) = request.into_parts();
-        let of = parse_subjects(request.of)?;
-        let verdicts = self.read_verdicts(request.is_ledger_only)?;
+        let of = parse_subjects(request.of.clone())?;
         let page = PageRequest::from_read_options(request.read.clone().unwrap_or_default())
             .map_err(status::invalid)?;
 
         let mut response = v1::ListFloatingIpsResponse::default();
-        (response.header, ()) = self
+        let revision;
+        (response.header, revision) = self
             .ledger
-            .read_ledger(&metadata, request.read, |_| ())
+            .read_ledger(&metadata, request.read.clone(), |ledger| {
+                ledger.tables().clock().revision
+            })
             .await?;
-        let listed = self.ledger.read_from_disk(move |store| {
-            Ok(list_floating_ips(
-                store,
-                &verdicts,
-                &page,
-                &request.namespace,
-                &of,
-            ))
-        });
-        (response.items, response.next_page_token) = listed.await?.map_err(status::invalid)?;
+
+        let rows = if let Some(rows) = self.floating_pages.take_rows(&request, revision) {
+            rows
+        } else {
+            let verdicts = self.read_verdicts(request.is_ledger_only)?;
+            let (page, namespace) = (page.clone(), request.namespace.clone());
+            let listed = self.ledger.read_from_disk(move |store| {
+                Ok(list_floating_ips(store, &verdicts, &page, &namespace, &of))
+            });
+            RemainingRows::new(listed.await?.map_err(status::invalid)?, revision)
+        };
+        (response.items, response.next_page_token) =
+            self.floating_pages.split_page(request, &page, rows);
         Ok(Response::new(response))
     }
 }

@@ -19,6 +19,7 @@ mod explain_address;
 mod export;
 mod filter;
 mod floating_ips;
+mod floating_pages;
 mod gateway;
 mod history;
 mod kubernetes;
@@ -70,6 +71,7 @@ use cluster::{ClusterService, LeaderTasks};
 use cluster_extension::ClusterExtensionService;
 pub(crate) use disk_reads::unless_disk_stalls;
 pub(crate) use floating_ips::count_platform_faults;
+use floating_pages::FloatingPages;
 use gateway::GatewayService;
 pub use holdfast_egress::{Gateway, GatewayOptions, LEASE_MAX};
 pub use holdfast_listener::raise_open_files;
@@ -198,6 +200,7 @@ async fn serve_replica<R: Replica>(
     let extension = ExtensionService {
         ledger: ledger.clone(),
         pods: kubernetes.as_ref().map(|bridge| bridge.pods.clone()),
+        floating_pages: FloatingPages::default(),
     };
     let cluster = ClusterService::new(replica.clone(), kubernetes, credentials, tasks);
 
