@@ -14,7 +14,7 @@ use holdfast_statemachine::snapshot::SnapshotInfo;
 use holdfast_test_support::{LocalCluster, Process, Ran, binary, command, command_of, run};
 
 #[test]
-fn a_stream_that_is_no_snapshot_is_refused_before_its_end() {
+fn a_stream_that_is_no_snapshot_is_refused_by_its_own_name_before_its_end() {
     let directory = tempfile::tempdir().expect("a directory");
     for line in [
         "snapshot inspect -",
@@ -29,6 +29,7 @@ fn a_stream_that_is_no_snapshot_is_refused_before_its_end() {
             ran.code != 0 && ran.err.contains("not a snapshot"),
             "{ran:#?}"
         );
+        assert!(!ran.err.contains("holdfast-partial"), "{ran:#?}");
         let written = writing.join().expect("no panic");
         assert!(written.is_err(), "`{line}` read the whole stream");
     }

@@ -117,6 +117,16 @@ pub fn copy_stream(mut stream: impl Read, copy: &mut impl Write) -> io::Result<(
     Ok(())
 }
 
+/// Makes an error about the copy of a stream name the stream, because the user never sees the copy.
+pub fn error_with_stream_name(error: holdfast_raft::Error, copy: &Path, stream: &Path) -> Failure {
+    match Failure::from(error) {
+        Failure::Replica(why) => {
+            Failure::Replica(why.replace(&*copy.to_string_lossy(), &stream.to_string_lossy()))
+        }
+        other => other,
+    }
+}
+
 /// Creates a temporary file, and removes unlocked ones, which a killed process has left in the
 /// directory.
 pub fn create_partial(directory: &Path) -> io::Result<NamedTempFile> {

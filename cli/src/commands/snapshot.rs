@@ -190,7 +190,8 @@ fn inspect_snapshot(path: &Path) -> Result<Contents, Failure> {
     };
     let mut copy = backup_file::create_spool_file()?;
     backup_file::copy_stream(stream, &mut copy)?;
-    Ok(Contents::read(copy.path())?)
+    Contents::read(copy.path())
+        .map_err(|error| backup_file::error_with_stream_name(error, copy.path(), path))
 }
 
 fn format_summary(it: &Contents, format: Format) -> Result<String, Failure> {

@@ -264,7 +264,8 @@ async fn restore_into(data_dir: &Path, args: &RestoreArgs) -> Result<(), Failure
         let remains = if let Some(stream) = backup_file::open_if_stream(file)? {
             let mut copy = temporary()?;
             backup_file::copy_stream(stream, &mut copy)?;
-            unpack(copy.path())?
+            unpack(copy.path())
+                .map_err(|error| backup_file::error_with_stream_name(error, copy.path(), file))?
         } else {
             unpack(file)?
         };
