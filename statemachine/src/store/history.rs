@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use super::disk::Disk;
 use super::error::StoreError;
@@ -21,6 +21,10 @@ use crate::{Change, Millis, Revision, Tables};
 /// How many rows are read at a time while the ledger is locked. That takes a fraction of a
 /// millisecond, for which entries may have to wait.
 const ROWS_AT_A_TIME: usize = 256;
+/// How many revisions a later page first reads on each side of its start, and the factor by which it
+/// widens that.
+const FIRST_SPAN: Revision = 256;
+const SPAN_FACTOR: Revision = 8;
 
 fn read_changes(
     disk: &Disk,
@@ -101,6 +105,16 @@ struct IntervalBuilder {
 }
 
 impl IntervalBuilder {
+    fn new(search: Search) -> IntervalBuilder {
+        IntervalBuilder {
+            search,
+            found: Vec::new(),
+            open: BTreeMap::new(),
+            orphans: Vec::new(),
+            unended: BTreeSet::new(),
+        }
+    }
+
     fn add(&mut self, record: Record) {
         let slot = record.subject.slot();
         if !record.begins {
@@ -193,42 +207,16 @@ impl Store {
             return Ok(Vec::new());
         }
 
-        let (found, open, orphans, unended) = Default::default();
-        let mut pairing = IntervalBuilder {
-            search,
-            found,
-            open,
-            orphans,
-            unended,
-        };
-
         let disk = self.disk.read();
-        let mut block = Vec::<Change>::new();
-        let mut reached = self.history_extent().next;
-        for revision in self
-            .find_indexed_revisions(&disk, search_key.hash())?
-            .into_iter()
-            .rev()
-        {
-            if pairing.is_full() {
-                return Ok(pairing.found);
-            }
-            if block
-                .first()
-                .is_none_or(|change| change.revision > revision)
-            {
-                block = disk.read_change_block(revision)?;
-            }
-            // If this change has left the feed meanwhile, so have all before it.
-            let Some(change) = block.iter().find(|change| change.revision == revision) else {
-                break;
-            };
-            Record::from_change(change)
-                .rev()
-                .filter(|record| search_key.matches_subject(&record.subject))
-                .for_each(|record| pairing.add(record));
-            reached = revision;
+        if let Some(page) = self.find_later_page(&disk, search_key, search)? {
+            return Ok(page);
         }
+
+        let mut pairing = IntervalBuilder::new(search);
+        let end = self.history_extent().next;
+        let Some(reached) = self.pair_changes(&disk, search_key, end, &mut pairing)? else {
+            return Ok(pairing.found);
+        };
 
         if !search.is_recent {
             self.walk_trail(&disk, search_key, reached, |record| pairing.add(record))?;
@@ -252,7 +240,7 @@ impl Store {
 
         let mut released = Vec::new();
         for revision in self
-            .find_indexed_revisions(&disk, search_key.hash())?
+            .find_indexed_revisions(&disk, search_key.hash(), 0..Revision::MAX)?
             .into_iter()
             .rev()
             .take(limit)
@@ -278,8 +266,86 @@ impl Store {
         Ok(released)
     }
 
-    /// The revisions that the index has for a hash, ascending.
-    fn find_indexed_revisions(&self, disk: &Disk, hash: u32) -> Result<Vec<Revision>, StoreError> {
+    /// Reads a page that is not the first from the changes near it, or else each page would read all
+    /// those before it again. `None` if that is not enough: the page is the last of the feed, or has
+    /// an interval that may still last.
+    fn find_later_page(
+        &self,
+        disk: &Disk,
+        search_key: SearchKey<'_>,
+        search: Search,
+    ) -> Result<Option<Vec<Interval>>, StoreError> {
+        // Whether an interval includes a time depends on its end.
+        let (Some(before), None) = (search.before, search.at) else {
+            return Ok(None);
+        };
+
+        let mut span = FIRST_SPAN;
+        while let Some(end) = before.checked_add(span)
+            && end < self.history_extent().next
+        {
+            let mut pairing = IntervalBuilder::new(search);
+            self.pair_changes(disk, search_key, end, &mut pairing)?;
+            if !pairing.is_full() {
+                break;
+            }
+            if pairing.found.iter().all(|interval| interval.to.is_some()) {
+                return Ok(Some(pairing.found));
+            }
+            span = span.saturating_mul(SPAN_FACTOR);
+        }
+        Ok(None)
+    }
+
+    /// Pairs the feed's records before `end`, the latest first. Returns the revision of the last
+    /// change that it read, or `None` if it left changes unread because the page was full.
+    fn pair_changes(
+        &self,
+        disk: &Disk,
+        search_key: SearchKey<'_>,
+        mut end: Revision,
+        pairing: &mut IntervalBuilder,
+    ) -> Result<Option<Revision>, StoreError> {
+        // There is only one first page, so that can look up all revisions at once.
+        let mut span = pairing.search.before.map_or(Revision::MAX, |_| FIRST_SPAN);
+        let mut block = Vec::<Change>::new();
+        let mut reached = end;
+
+        while end > self.history_extent().first {
+            let start = end.saturating_sub(span);
+            let revisions = self.find_indexed_revisions(disk, search_key.hash(), start..end)?;
+            for revision in revisions.into_iter().rev() {
+                if pairing.is_full() {
+                    return Ok(None);
+                }
+                if block
+                    .first()
+                    .is_none_or(|change| change.revision > revision)
+                {
+                    block = disk.read_change_block(revision)?;
+                }
+                // If this change has left the feed meanwhile, so have all before it.
+                let Some(change) = block.iter().find(|change| change.revision == revision) else {
+                    return Ok(Some(reached));
+                };
+                Record::from_change(change)
+                    .rev()
+                    .filter(|record| search_key.matches_subject(&record.subject))
+                    .for_each(|record| pairing.add(record));
+                reached = revision;
+            }
+            (end, span) = (start, span.saturating_mul(SPAN_FACTOR));
+        }
+        Ok(Some(reached))
+    }
+
+    /// The revisions in a range that the index has for a hash, ascending.
+    fn find_indexed_revisions(
+        &self,
+        disk: &Disk,
+        hash: u32,
+        mut within: Range<Revision>,
+    ) -> Result<Vec<Revision>, StoreError> {
         // The tail comes before the stored runs. So a pair that moves from here to there meanwhile
         // is found twice, not missed.
         let mut revisions: Vec<Revision> = self
@@ -289,9 +355,11 @@ impl Store {
             .filter(|found| found.0 == hash)
             .map(|found| found.1)
             .collect();
-        let first = self.history_extent().first;
-        index::find_revisions(disk, hash, first, &mut revisions)?;
-        revisions.retain(|revision| *revision >= first);
+        within.start = within.start.max(self.history_extent().first);
+        if !within.is_empty() {
+            index::find_revisions(disk, hash, &within, &mut revisions)?;
+        }
+        revisions.retain(|revision| within.contains(revision));
         revisions.sort_unstable();
         revisions.dedup();
         Ok(revisions)

@@ -16,6 +16,8 @@
 //! find a pair twice, but never misses one. The index depends on nothing but the entries that were
 //! applied.
 
+use std::ops::Range;
+
 use super::batch::{StagedBatch, value_error};
 use super::chunks::Iter;
 use super::disk::{Disk, decode_value, key_text};
@@ -152,21 +154,21 @@ pub(crate) fn decode_piece(
         .collect())
 }
 
-/// Appends the revisions from `first` on that the stored runs have for a hash. They are in no
+/// Appends the revisions in a range that the stored runs have for a hash. They are in no
 /// order, and some come twice.
 pub(super) fn find_revisions(
     disk: &Disk,
     hash: u32,
-    first: Revision,
+    within: &Range<Revision>,
     revisions: &mut Vec<Revision>,
 ) -> Result<(), StoreError> {
     let mut next = Run { level: 0, begin: 0 };
     while let Some(run) = first_run(disk, next)? {
-        if run.end() > first {
-            find_in_run(disk, run, hash, first, revisions)?;
+        if run.end() > within.start && run.begin < within.end {
+            find_in_run(disk, run, hash, within, revisions)?;
         }
-        // Skip runs whose changes are all dropped.
-        let oldest = Run::covering(run.level, first.max(1)).map_or(0, |run| run.begin);
+        // Skip runs whose changes all precede the range.
+        let oldest = Run::covering(run.level, within.start.max(1)).map_or(0, |run| run.begin);
         next = Run {
             level: run.level,
             begin: run.end().max(oldest),
@@ -191,23 +193,22 @@ fn find_in_run(
     disk: &Disk,
     run: Run,
     hash: u32,
-    first: Revision,
+    within: &Range<Revision>,
     revisions: &mut Vec<Revision>,
 ) -> Result<(), StoreError> {
-    let from = run.piece_key((hash, first));
+    let (first, end) = ((hash, within.start), (hash, within.end));
+    let from = run.piece_key(first);
     // The piece before may end with pairs of this hash.
     let before = disk.tree.last_in_range(&run.start_key(), &from)?;
-    let behind = disk
-        .tree
-        .range(from..=run.piece_key((hash, Revision::MAX)))?;
+    let behind = disk.tree.range(from..=run.piece_key(end))?;
     for item in before.map(Ok).into_iter().chain(behind) {
         let (key, value) = item?;
         let pairs = decode_piece(run, &key, &value)?;
-        let from = pairs.partition_point(|found| *found < (hash, first));
+        let from = pairs.partition_point(|found| *found < first);
         revisions.extend(
             pairs[from..]
                 .iter()
-                .take_while(|found| found.0 == hash)
+                .take_while(|found| **found < end)
                 .map(|found| found.1),
         );
     }

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use holdfast_statemachine::change::{Cause, Event};
-use holdfast_statemachine::command::{Drain, PutSettings};
+use holdfast_statemachine::command::{DeleteEgress, Drain, PutSettings};
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::store::{Interval, Subject};
 use holdfast_statemachine::{Action, PoolKind, Store, StoreError};
@@ -75,6 +75,44 @@ fn history_lists_the_holders_of_an_address() {
         store.history_of_owner("named/nobody", None, 100).unwrap(),
         []
     );
+}
+
+#[test]
+fn a_later_page_has_the_same_intervals_as_the_whole_history_however_late_they_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let Action::PutEgress(egress) = put_egress(0) else {
+        unreachable!("it puts an Egress");
+    };
+    let delete = Action::DeleteEgress(DeleteEgress {
+        name: egress.name,
+        uid: egress.uid,
+    });
+
+    // The Egress holds the IP three times, and it moves 400 times in each. The last still lasts.
+    apply(&store, 1, vec![put_pool(PoolKind::ExternalIpPool, 0)]);
+    for round in 0..1_200 {
+        let mut actions = vec![put_node(0, round % 2 == 0), put_node(1, round % 2 == 1)];
+        if round % 400 == 0 {
+            actions.extend([delete.clone(), put_egress(0)]);
+        }
+        apply(&store, round + 2, actions);
+    }
+
+    let read = |before, limit| {
+        store
+            .history_of_owner("egress/egress-0", before, limit)
+            .unwrap()
+    };
+    let whole = read(None, usize::MAX);
+    assert!(whole.len() > 1_200);
+    for (at, last) in whole.iter().enumerate().step_by(7) {
+        let page = read(Some(last.from.as_ref().unwrap().revision), 10);
+        assert!(
+            page.iter().eq(whole[at + 1..].iter().take(10)),
+            "after {at}"
+        );
+    }
 }
 
 #[test]

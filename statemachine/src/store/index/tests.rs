@@ -96,7 +96,7 @@ impl Fixture {
                 .filter(|found| found.0 == hash)
                 .map(|it| it.1)
                 .collect();
-            find_revisions(&self.disk, hash, kept.first, &mut found).unwrap();
+            find_revisions(&self.disk, hash, &(kept.first..Revision::MAX), &mut found).unwrap();
             let found: BTreeSet<_> = found
                 .into_iter()
                 .filter(|revision| *revision >= kept.first)
