@@ -1,4 +1,4 @@
-//! Peer RPCs: gRPC, one message per call. `raft/FORMATS.md` lists the calls and their limits.
+//! Peer RPCs: gRPC. `raft/FORMATS.md` lists the calls and their limits.
 //!
 //! Every message has the IDs of its target cluster and replica, and any other replica rejects it,
 //! because an address may have been reassigned.
@@ -10,8 +10,10 @@
 //! | `wire` | converts openraft's types and ours to and from protobuf |
 //! | `refusal` | converts the errors of forwarded requests to and from protobuf |
 //! | `join_client` | identifies replicas that are not members yet, and asks them to join |
+//! | `append_stream` | one call for a member's appends |
 //! | `transport` | sends openraft's appends, votes and snapshots |
 
+mod append_stream;
 mod join_client;
 pub(crate) mod members;
 mod outages;

@@ -19,8 +19,9 @@ use openraft::raft::{
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
+use super::append_stream::AppendStream;
 use super::outages::{Outages, Stage};
 use super::peers::Peers;
 use super::wire;
@@ -89,7 +90,7 @@ impl Network {
             leader_commit: None,
         };
         let peer = self.build_peer(target, &member);
-        if let Err(error) = peer.append(heartbeat, AppendKind::KeepAlive).await {
+        if let Err(error) = peer.append(heartbeat, AppendKind::KeepAlive, None).await {
             tracing::trace!(member = member.name, %error, "a keep-alive failed");
         }
     }
@@ -162,8 +163,9 @@ impl Peer {
     where
         S: Stream<Item = Append> + Unpin,
     {
-        stream::unfold(Some((requests.fuse(), false)), move |state| async move {
-            let (mut requests, follows_entries) = state?;
+        let state = (requests.fuse(), AppendStream::default(), false);
+        stream::unfold(Some(state), move |state| async move {
+            let (mut requests, mut stream, follows_entries) = state?;
             let mut request = requests.next().await?;
 
             // openraft follows each commit with an append without entries, and the next entries
@@ -177,8 +179,10 @@ impl Peer {
             }
 
             let has_entries = !request.entries.is_empty();
-            let response = self.append_while_useful(request).await;
-            let state = matches!(response, Ok(Ok(_))).then_some((requests, has_entries));
+            let response = self
+                .append_while_useful(request, has_entries.then_some(&mut stream))
+                .await;
+            let state = matches!(response, Ok(Ok(_))).then_some((requests, stream, has_entries));
             Some((response, state))
         })
     }
@@ -186,7 +190,11 @@ impl Peer {
     /// An append has no timeout, so that it arrives over a slow link. But openraft purges nothing
     /// while a member is being sent an entry that is due (`ReplicationHandler::try_purge_log`), and
     /// keeps the log's files open after its shutdown until the append ends.
-    async fn append_while_useful(&self, request: Append) -> AppendResponse {
+    async fn append_while_useful(
+        &self,
+        request: Append,
+        stream: Option<&mut AppendStream>,
+    ) -> AppendResponse {
         let kind = AppendKind::from_entries(&request.entries);
         let first = request.entries.first().map(|entry| entry.log_id.index);
         let network = &self.network;
@@ -198,12 +206,17 @@ impl Peer {
             biased;
             () = purge => "the member needs a snapshot",
             () = network.lifecycle.wait_until_closed() => "this replica has stopped",
-            response = self.append(request, kind) => return response,
+            response = self.append(request, kind, stream) => return response,
         };
         Err(self.to_rpc_error(&Status::unavailable(why)))
     }
 
-    async fn append(&self, request: Append, kind: AppendKind) -> AppendResponse {
+    async fn append(
+        &self,
+        request: Append,
+        kind: AppendKind,
+        stream: Option<&mut AppendStream>,
+    ) -> AppendResponse {
         let (previous, last) = (request.prev_log_id, request.last_log_id());
         let term = request.vote.leader_id.term;
         let sent = Instant::now();
@@ -226,14 +239,19 @@ impl Peer {
             peers.message_client(&self.address)
         };
         let mut client = client.map_err(|status| self.to_rpc_error(&status))?;
-        let response = client.append(request).await;
+        let response = if kind == AppendKind::Small
+            && let Some(stream) = stream
+            && let Some(response) = stream.send(&mut client, &request).await
+        {
+            Ok(response)
+        } else {
+            client.append(request).await.map(Response::into_inner)
+        };
         if kind != AppendKind::KeepAlive {
             self.log_reachability_change(term, response.as_ref().err());
         }
 
-        let response = response
-            .map_err(|status| self.to_rpc_error(&status))?
-            .into_inner();
+        let response = response.map_err(|status| self.to_rpc_error(&status))?;
         self.round_trip.observe(sent.elapsed().as_secs_f64());
         self.network
             .fitness
@@ -415,7 +433,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     type SnapshotData = SnapshotFile;
 
     async fn append_entries(&mut self, request: Append, _: RPCOption) -> AppendResponse {
-        self.append_while_useful(request).await
+        self.append_while_useful(request, None).await
     }
 
     fn stream_append<S>(

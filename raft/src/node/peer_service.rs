@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use holdfast_api::raft::v1 as pb;
 use holdfast_statemachine::Command;
 use holdfast_statemachine::codec::{self, Kind};
@@ -87,6 +88,52 @@ impl PeerService {
             )));
         }
         Ok(replica)
+    }
+
+    async fn handle_append(
+        &self,
+        request: pb::AppendRequest,
+    ) -> Result<pb::AppendResponse, Status> {
+        let received = Instant::now();
+        let replica = self.check_route(request.route)?;
+        if let Some(newer) = wire::find_newer_format_error(&request) {
+            replica.lifecycle.report_fatal(&newer);
+            return Err(Status::failed_precondition(newer.to_string()));
+        }
+        let millis = request.leader_ms;
+        let progress = request.progress;
+        let is_keep_alive = request.is_keep_alive && request.entries.is_empty();
+        let request = wire::decode_append_request(request)?;
+        let leader_time = LeaderTime {
+            term: request.vote.leader_id.term,
+            millis,
+            received,
+        };
+
+        let response = if is_keep_alive
+            && replica
+                .contact
+                .try_record_keep_alive(request.vote, received)
+        {
+            Ok(None)
+        } else {
+            self.append_between_votes(&replica, request, leader_time)
+                .await?
+        };
+        if let Some(progress) = progress.filter(|_| accepts_leader(&response)) {
+            let applied = replica.applied.borrow().index();
+            replica
+                .contact
+                .set_leader_applied(progress.applied, progress.answered, applied);
+        }
+
+        let mut vitals = replica.fitness.assess().vitals;
+        vitals.steady_clock_ms = replica.clock.now_if_steady();
+        Ok(wire::encode_append_response(
+            &response,
+            replica.contact.clock(Instant::now()),
+            vitals,
+        ))
     }
 
     /// Hands an append to openraft, between this replica's votes.
@@ -222,47 +269,29 @@ impl pb::peer_server::Peer for PeerService {
         &self,
         request: Request<pb::AppendRequest>,
     ) -> Result<Response<pb::AppendResponse>, Status> {
-        let request = request.into_inner();
-        let received = Instant::now();
-        let replica = self.check_route(request.route)?;
-        if let Some(newer) = wire::find_newer_format_error(&request) {
-            replica.lifecycle.report_fatal(&newer);
-            return Err(Status::failed_precondition(newer.to_string()));
-        }
-        let millis = request.leader_ms;
-        let progress = request.progress;
-        let is_keep_alive = request.is_keep_alive && request.entries.is_empty();
-        let request = wire::decode_append_request(request)?;
-        let leader_time = LeaderTime {
-            term: request.vote.leader_id.term,
-            millis,
-            received,
-        };
+        self.handle_append(request.into_inner())
+            .await
+            .map(Response::new)
+    }
 
-        let response = if is_keep_alive
-            && replica
-                .contact
-                .try_record_keep_alive(request.vote, received)
-        {
-            Ok(None)
-        } else {
-            self.append_between_votes(&replica, request, leader_time)
-                .await?
-        };
-        if let Some(progress) = progress.filter(|_| accepts_leader(&response)) {
-            let applied = replica.applied.borrow().index();
-            replica
-                .contact
-                .set_leader_applied(progress.applied, progress.answered, applied);
-        }
+    type AppendsStream = BoxStream<'static, Result<pb::AppendResponse, Status>>;
 
-        let mut vitals = replica.fitness.assess().vitals;
-        vitals.steady_clock_ms = replica.clock.now_if_steady();
-        Ok(Response::new(wire::encode_append_response(
-            &response,
-            replica.contact.clock(Instant::now()),
-            vitals,
-        )))
+    async fn appends(
+        &self,
+        request: Request<Streaming<pb::AppendRequest>>,
+    ) -> Result<Response<Self::AppendsStream>, Status> {
+        // An idle stream must not delay the shutdown.
+        let lifecycle = self.replica()?.lifecycle.clone();
+        let requests = request
+            .into_inner()
+            .take_until(async move { lifecycle.wait_until_closed().await });
+
+        let service = self.clone();
+        let responses = requests.and_then(move |request| {
+            let service = service.clone();
+            async move { service.handle_append(request).await }
+        });
+        Ok(Response::new(responses.boxed()))
     }
 
     async fn snapshot(

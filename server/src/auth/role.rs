@@ -148,6 +148,7 @@ const RPC_PERMISSIONS: &[(&str, Permission, &[&str])] = &[
             "Vote",
             "WouldVote",
             "Append",
+            "Appends",
             "Snapshot",
             "Propose",
             "ReadIndex",
