@@ -40,7 +40,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const SNAPSHOT_PART_BYTES: usize = 256 << 10;
 /// An append with this many bytes of entries uses the bulk connection.
 const BULK_BYTES: usize = 64 << 10;
-/// How long a new commit index waits to be piggybacked on the next entries.
+/// How long a new commit index waits to be piggybacked on later entries.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
 /// Makes openraft's clients, one for each peer.
@@ -112,6 +112,15 @@ pub struct Peer {
     round_trip: Histogram,
 }
 
+/// What a sequence of appends to one peer carries from each to the next.
+#[derive(Default)]
+struct Replication {
+    stream: AppendStream,
+    follows_entries: bool,
+    /// When an append last had the commit index.
+    commit_sent: Option<Instant>,
+}
+
 type Append = AppendEntriesRequest<TypeConfig>;
 type RpcError = RPCError<TypeConfig>;
 type AppendResponse = Result<AppendResult<TypeConfig>, RpcError>;
@@ -163,26 +172,38 @@ impl Peer {
     where
         S: Stream<Item = Append> + Unpin,
     {
-        let state = (requests.fuse(), AppendStream::default(), false);
+        let state = (requests.fuse(), Replication::default());
         stream::unfold(Some(state), move |state| async move {
-            let (mut requests, mut stream, follows_entries) = state?;
+            let (mut requests, mut replication) = state?;
             let mut request = requests.next().await?;
 
             // openraft follows each commit with an append without entries, and the next entries
             // would wait for its response (`StreamState::next_range`). That doubles the calls of a
             // busy leader. Heartbeats have their own stream, and are never delayed.
-            if follows_entries
+            if replication.follows_entries
                 && request.entries.is_empty()
                 && let Ok(Some(next)) = tokio::time::timeout(COMMIT_DELAY, requests.next()).await
             {
                 request = next;
             }
+            replication.follows_entries = !request.entries.is_empty();
 
-            let has_entries = !request.entries.is_empty();
-            let response = self
-                .append_while_useful(request, has_entries.then_some(&mut stream))
-                .await;
-            let state = matches!(response, Ok(Ok(_))).then_some((requests, stream, has_entries));
+            // A follower applies several entries at once more cheaply than each by itself. The
+            // commit of these entries causes another append, so the index is only delayed.
+            let is_commit_recent = replication
+                .commit_sent
+                .is_some_and(|at| at.elapsed() < COMMIT_DELAY);
+            if replication.follows_entries && is_commit_recent {
+                request.leader_commit = None;
+            } else {
+                replication.commit_sent = Some(Instant::now());
+            }
+
+            let stream = replication
+                .follows_entries
+                .then_some(&mut replication.stream);
+            let response = self.append_while_useful(request, stream).await;
+            let state = matches!(response, Ok(Ok(_))).then_some((requests, replication));
             Some((response, state))
         })
     }
