@@ -55,7 +55,10 @@ impl AppendStream {
                 requests,
                 responses: Box::new(responses.into_inner()),
             },
-            Err(_) => AppendStream::Refused,
+            Err(status) => {
+                tracing::debug!(%status, "cannot stream appends; using single calls");
+                AppendStream::Refused
+            }
         }
     }
 }

@@ -112,7 +112,7 @@ pub struct Peer {
     round_trip: Histogram,
 }
 
-/// What a sequence of appends to one peer carries from each to the next.
+/// The state of the replication stream to one peer.
 #[derive(Default)]
 struct Replication {
     stream: AppendStream,

@@ -64,7 +64,7 @@ struct Row {
     reason: String,
 }
 
-/// What all listed rows have in common, so that most others are never built.
+/// The request's filters, which apply before rows are built.
 #[derive(Default)]
 struct Scope {
     namespace: Option<Name>,

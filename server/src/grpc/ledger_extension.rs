@@ -78,7 +78,8 @@ impl<R: Replica> LedgerExtension for ExtensionService<R> {
             rows
         } else {
             let verdicts = self.read_verdicts(request.is_ledger_only)?;
-            let (page, namespace) = (page.clone(), request.namespace.clone());
+            let page = page.clone();
+            let namespace = request.namespace.clone();
             let listed = self.ledger.read_from_disk(move |store| {
                 Ok(list_floating_ips(store, &verdicts, &page, &namespace, &of))
             });

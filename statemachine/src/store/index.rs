@@ -196,7 +196,8 @@ fn find_in_run(
     within: &Range<Revision>,
     revisions: &mut Vec<Revision>,
 ) -> Result<(), StoreError> {
-    let (first, end) = ((hash, within.start), (hash, within.end));
+    let first = (hash, within.start);
+    let end = (hash, within.end);
     let from = run.piece_key(first);
     // The piece before may end with pairs of this hash.
     let before = disk.tree.last_in_range(&run.start_key(), &from)?;
