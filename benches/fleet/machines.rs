@@ -14,12 +14,12 @@ use std::time::{Duration, SystemTime};
 use std::{fmt, io};
 
 use anyhow::{Context, Result, bail};
+use holdfast_agent::Replicas;
+use holdfast_agent::simulated::{self, Machine, Observed};
 use holdfast_api::Access;
 use holdfast_api::connection::{Connect, Connection};
 use holdfast_api::v1::peer_message::Kind;
 use holdfast_api::v1::{AgentId, PeerMessage};
-use holdfast_node::Replicas;
-use holdfast_node::simulated::{self, Machine, Observed};
 use parking_lot::Mutex;
 use prost::Message;
 use serde::{Deserialize, Serialize};

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, value_parser};
+use holdfast_agent::{Check, GatewayOptions, Installation, Options, Replicas, Task};
 use holdfast_api::connection::{Connect, Hosts};
 use holdfast_api::host::{EndpointUrl, HostPort};
 use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
 use holdfast_api::{Access, Client};
 use holdfast_k8s_translate::duration;
-use holdfast_node::{Check, GatewayOptions, Installation, Options, Replicas, Task};
 use holdfast_server::logging::{self, Format};
 use holdfast_server::serve::Signals;
 use holdfast_statemachine::address;
@@ -422,7 +422,7 @@ fn parse_add_wait(text: &str) -> Result<Duration, &'static str> {
 pub async fn run(args: AgentArgs) -> Result<(), Failure> {
     logging::start(args.log_format, &args.log_level)?;
     if args.gateway.cleanup {
-        return Ok(holdfast_node::cleanup(&args.run_dir, &args.agent_dir)?);
+        return Ok(holdfast_agent::cleanup(&args.run_dir, &args.agent_dir)?);
     }
 
     let node = args.node_name.expect("it is required without --cleanup");
@@ -510,7 +510,7 @@ pub async fn run(args: AgentArgs) -> Result<(), Failure> {
         let signal = signals.next().await;
         info!(signal, "stopping");
     };
-    holdfast_node::run(options, Box::pin(stop)).await?;
+    holdfast_agent::run(options, Box::pin(stop)).await?;
 
     if let Some(removal) = removal {
         removal.clean_up_if_unwanted().await?;

@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use holdfast_agent::Installation;
 use holdfast_k8s_client::{cause, or_absent};
 use holdfast_k8s_translate::annotations::is_object_name;
-use holdfast_node::Installation;
 use holdfast_server::kubeconfig::Kubeconfig;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::Container;
@@ -83,14 +83,14 @@ impl Removal {
             .filter(|_| !successor.can_install_networks)
             .map(|(installation, agent_dir)| {
                 info!("no agent will serve IPAM here; removing the networks");
-                holdfast_node::remove_networks(&installation, &agent_dir)
+                holdfast_agent::remove_networks(&installation, &agent_dir)
             });
         let gateway = self.gateway.filter(|_| !successor.can_run_gateway).map(
             |(run_dir, agent_dir)| {
                 info!(
                     "no agent will run the Egress gateway here; removing its IPs, rules and routes"
                 );
-                holdfast_node::cleanup(&run_dir, &agent_dir)
+                holdfast_agent::cleanup(&run_dir, &agent_dir)
             },
         );
         Ok(networks

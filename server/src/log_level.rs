@@ -10,12 +10,12 @@ use crate::error::Error;
 
 /// The crates that log under a name that begins with `holdfast_`.
 const CRATES: [&str; 9] = [
+    "agent",
     "api",
     "bridge",
     "cli",
-    "egress",
+    "gateway",
     "k8s_tokens",
-    "node",
     "raft",
     "server",
     "statemachine",

@@ -158,10 +158,10 @@ fn crds(lines: &mut Lines) {
     }
 }
 
-/// The documented reasons. The tests of `k8s/objects` check that they are exactly those of the
+/// The documented reasons. The tests of `k8s-bridge/objects` check that they are exactly those of the
 /// code.
 fn events_and_conditions(lines: &mut Lines) {
-    let text = fs::read_to_string(Path::new(ROOT).join("k8s/objects/src/reasons/list.yaml"))
+    let text = fs::read_to_string(Path::new(ROOT).join("k8s-bridge/objects/src/reasons/list.yaml"))
         .expect("reads");
     let list: Value = serde_saphyr::from_str(&text).expect("YAML");
     for row in list
@@ -234,9 +234,7 @@ fn surface() -> Lines {
     lines.extend(
         holdfast_k8s_translate::annotations::names().map(|name| format!("annotation {name}")),
     );
-    for folder in ["k8s", "k8s-bridge/src"] {
-        qualified_names(&Path::new(ROOT).join(folder), &mut lines);
-    }
+    qualified_names(&Path::new(ROOT).join("k8s-bridge"), &mut lines);
     events_and_conditions(&mut lines);
     let values = fs::read_to_string(Path::new(ROOT).join("deploy/chart/values.yaml"))
         .expect("the chart's values");

@@ -1,4 +1,4 @@
-//! `cargo xtask fuzz`: runs the targets in `fuzz/` with cargo-fuzz.
+//! `cargo xtask fuzz`: runs the targets in `tests/fuzz/` with cargo-fuzz.
 
 use std::path::Path;
 
@@ -13,14 +13,14 @@ use crate::tools::{self, Tool};
 const TARGETS: [(&str, &[&str]); 7] = [
     (
         "manifests",
-        &["deploy/examples/*.yaml", "k8s/*/testdata/*.yaml"],
+        &["deploy/examples/*.yaml", "k8s-bridge/*/testdata/*.yaml"],
     ),
-    ("annotations", &["fuzz/seeds/annotations.txt"]),
-    ("selectors", &["fuzz/seeds/selectors.txt"]),
+    ("annotations", &["tests/fuzz/seeds/annotations.txt"]),
+    ("selectors", &["tests/fuzz/seeds/selectors.txt"]),
     ("codec", &["statemachine/tests/golden/*.hex"]),
     ("snapshots", &["tests/compat/releases/*/stored.tar.gz"]),
-    ("cni", &["*.conflist", "fuzz/seeds/cni.txt"]),
-    ("netlink", &["fuzz/seeds/netlink.hex"]),
+    ("cni", &["*.conflist", "tests/fuzz/seeds/cni.txt"]),
+    ("netlink", &["tests/fuzz/seeds/netlink.hex"]),
 ];
 
 #[derive(Args)]
@@ -46,6 +46,8 @@ impl Fuzz {
         let features = "fuzz-targets,libfuzzer-sys/link_libfuzzer";
         // Sanitizers need a nightly compiler, and our own code is safe Rust.
         let build = [
+            "--fuzz-dir",
+            "tests/fuzz",
             "--sanitizer",
             "none",
             "--codegen-units",
@@ -69,7 +71,7 @@ impl Fuzz {
         }
         ensure!(
             failed.is_empty(),
-            "{} failed: the inputs are in fuzz/artifacts",
+            "{} failed: the inputs are in tests/fuzz/artifacts",
             failed.join(", ")
         );
         Ok(())
@@ -84,7 +86,7 @@ fn seed_corpus(sh: &Shell, target: &str, pathspecs: &[&str]) -> Result<()> {
         .collect::<Result<Vec<_>>>()?
         .concat();
     ensure!(!inputs.is_empty(), "no file seeds the target {target}");
-    let corpus = Path::new("fuzz/corpus").join(target);
+    let corpus = Path::new("tests/fuzz/corpus").join(target);
     Ok(inputs
         .iter()
         .enumerate()

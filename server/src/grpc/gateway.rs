@@ -10,7 +10,7 @@ use futures::stream::{BoxStream, TryStreamExt};
 use holdfast_api::gateway::REPORT_BYTES_MAX;
 use holdfast_api::v1;
 use holdfast_api::v1::gateway_server::{self, GatewayServer};
-use holdfast_egress::{Event, Gateway, Hello, LeaderMessages, Term, may_serve_agents, record};
+use holdfast_gateway::{Event, Gateway, Hello, LeaderMessages, Term, may_serve_agents, record};
 use holdfast_raft::Node;
 use holdfast_statemachine::session::{Liveness, PutSessions};
 use holdfast_statemachine::{Action, Ledger, Mode};

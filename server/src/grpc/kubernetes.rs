@@ -6,7 +6,7 @@ use holdfast_api::v1;
 use holdfast_bridge::pods::PodView;
 use holdfast_bridge::report::{Phase, Report, State, Watch};
 use holdfast_bridge::session::Mode;
-use holdfast_egress::Gateway;
+use holdfast_gateway::Gateway;
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::row::AdoptionRow;

@@ -73,7 +73,7 @@ pub(crate) use disk_reads::unless_disk_stalls;
 pub(crate) use floating_ips::count_platform_faults;
 use floating_pages::FloatingPages;
 use gateway::GatewayService;
-pub use holdfast_egress::{Gateway, GatewayOptions, LEASE_MAX};
+pub use holdfast_gateway::{Gateway, GatewayOptions, LEASE_MAX};
 pub use holdfast_listener::raise_open_files;
 pub use kubernetes::Kubernetes;
 use ledger::LedgerService;

@@ -6,7 +6,7 @@
 use crate::Rules;
 
 /// From cluster version 6 on, every leader knows that the lease of a floating IP may outlast that of
-/// its Node's egress IPs: `egress/FENCING.md`.
+/// its Node's egress IPs: `gateway/FENCING.md`.
 pub(crate) fn leases_floating_ips_longer(in_force: Rules) -> bool {
     in_force >= 6
 }

@@ -24,7 +24,7 @@ fn section<const N: usize>(rows: &Value, head: [&str; N]) -> String {
 #[test]
 fn the_page_is_current() {
     let list: Value =
-        serde_saphyr::from_str(&read("k8s/objects/src/reasons/list.yaml")).expect("YAML");
+        serde_saphyr::from_str(&read("k8s-bridge/objects/src/reasons/list.yaml")).expect("YAML");
     let reasons = |name: &str| section(&list[name], ["Reason", "Meaning", "Remedy"]);
     let page = format!(
         include_str!("conditions.md.in"),

@@ -57,11 +57,11 @@ fn the_page_is_current() {
         ),
         (
             "Networks in `k8s.v1.cni.cncf.io/networks`",
-            private("k8s/objects/src/network.rs", "SELECTIONS_MAX"),
+            private("k8s-bridge/objects/src/network.rs", "SELECTIONS_MAX"),
         ),
         (
             "Networks on which a StatefulSet has blocks",
-            private("k8s/translate/src/networks.rs", "NETWORKS_MAX"),
+            private("k8s-bridge/translate/src/networks.rs", "NETWORKS_MAX"),
         ),
         (
             "`holdfast.dev/headroom`",
@@ -123,7 +123,7 @@ fn the_page_is_current() {
         ),
         (
             "Blocks listed in a Reservation's status",
-            private("k8s/status/src/reservation.rs", "BLOCKS_MAX"),
+            private("k8s-bridge/status/src/reservation.rs", "BLOCKS_MAX"),
         ),
     ]);
     let egress = limits([
@@ -163,11 +163,11 @@ fn the_page_is_current() {
     let api = limits([
         (
             "Unauthenticated connections to one replica",
-            private("listener/src/limits.rs", "ANONYMOUS_MAX"),
+            private("common/listener/src/limits.rs", "ANONYMOUS_MAX"),
         ),
         (
             "Connections to a metrics port",
-            private("listener/src/limits.rs", "HTTP_MAX"),
+            private("common/listener/src/limits.rs", "HTTP_MAX"),
         ),
         (
             "Watches on one replica",
@@ -207,11 +207,11 @@ fn the_page_is_current() {
         ),
         (
             "Manifest files in one `holdfast apply`",
-            private("k8s/manifests/src/files.rs", "FILES_MAX"),
+            private("k8s-bridge/manifests/src/files.rs", "FILES_MAX"),
         ),
         (
             "Depth of a manifest directory",
-            private("k8s/manifests/src/files.rs", "DEPTH_MAX"),
+            private("k8s-bridge/manifests/src/files.rs", "DEPTH_MAX"),
         ),
     ]);
     let page = format!(

@@ -96,7 +96,7 @@ fn ipam() -> String {
     ]
     .map(|(key, default, text)| [code(key), default.to_owned(), text.to_owned()]);
     // The keys that the plugin reads are the string patterns of `Ipam::read`.
-    let source = read("node/cni/src/ipam.rs");
+    let source = read("agent/cni/src/ipam.rs");
     let arms = source
         .lines()
         .map(str::trim)

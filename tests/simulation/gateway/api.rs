@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use holdfast_bridge::gateway::cilium::compute_gateway_update;
 use holdfast_bridge::gateway::{Cluster, ClusterNode, FloatingReports, Update};
-use holdfast_egress::engine::NO_WITNESS_LABEL;
+use holdfast_gateway::engine::NO_WITNESS_LABEL;
 use holdfast_k8s_client::{CiliumPolicies, Watchable};
 use holdfast_k8s_selection::PodAddress;
 use holdfast_k8s_status::{Realisation, Realised};

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
-use holdfast_egress::engine::{
+use holdfast_gateway::engine::{
     Coordinator, Input, Metrics, Output, Placements, Proposal, Renewer, Rows, StreamOutput, Turn,
 };
-use holdfast_egress::{GatewayOptions, may_serve_agents};
+use holdfast_gateway::{GatewayOptions, may_serve_agents};
 use holdfast_k8s_selection::PodAddress;
 use holdfast_statemachine::command::RaiseRules;
 

@@ -1,7 +1,7 @@
 //! A random history: rounds of overlapping operations and faults or of one fault, each followed by a
 //! recovery, and then a Node's loss.
 //!
-//! It keeps to the assumptions of `egress/FENCING.md`. A Node is off while it is deleted or out of
+//! It keeps to the assumptions of `gateway/FENCING.md`. A Node is off while it is deleted or out of
 //! service, and a restore begins while the agents run.
 
 use std::collections::BTreeSet;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use holdfast_agent::GatewayOptions;
+use holdfast_agent::simulated::{Boot, Effect, Process, Stimulus};
 use holdfast_api::gateway::parse_first_boot;
 use holdfast_api::v1;
-use holdfast_egress::Hello;
-use holdfast_egress::engine::StreamOutput;
-use holdfast_node::GatewayOptions;
-use holdfast_node::simulated::{Boot, Effect, Process, Stimulus};
+use holdfast_gateway::Hello;
+use holdfast_gateway::engine::StreamOutput;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 use rand::RngExt;

@@ -7,8 +7,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
-use holdfast_egress::Hello;
-use holdfast_egress::engine::StreamOutput;
+use holdfast_gateway::Hello;
+use holdfast_gateway::engine::StreamOutput;
 use prost::Message;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use holdfast_api::v1;
-use holdfast_egress::engine::NO_WITNESS_LABEL;
+use holdfast_gateway::engine::NO_WITNESS_LABEL;
 
 use crate::api::{IPS, egress_ip};
 use crate::controller::ControllerFault;

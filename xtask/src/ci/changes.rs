@@ -17,17 +17,17 @@ const FIRST_TIER_ONLY: &[&str] = &[
     ".github",
     "clippy.toml",
     "deny.toml",
-    "fuzz",
     "tests/compat",
+    "tests/fuzz",
 ];
 /// What the releases have stored, which system tests open too.
 const RECORDINGS: &str = "tests/compat/releases";
 /// The folders of tests that are not below a `src`, and that no library needs.
 const LIBRARY_TESTS: &[&str] = &[
-    "k8s/manifests/tests",
-    "listener/tests",
-    "node/announce/tests",
-    "node/cni/tests",
+    "agent/announce/tests",
+    "agent/cni/tests",
+    "common/listener/tests",
+    "k8s-bridge/manifests/tests",
     "raft/tests",
     "statemachine/tests",
     "tests/cli",

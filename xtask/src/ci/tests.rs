@@ -148,7 +148,7 @@ fn a_file_affects_the_tiers_that_use_it() {
     for (file, expected) in [
         ("statemachine/src/rules/mod.rs", all.as_str()),
         ("Cargo.lock", all),
-        ("fuzz/Cargo.toml", all),
+        ("tests/fuzz/Cargo.toml", all),
         ("a-new-crate/src/lib.rs", all),
         ("server/src/serve.rs", system),
         ("deploy/chart/values.yaml", system),
@@ -173,7 +173,7 @@ fn a_file_affects_the_tiers_that_use_it() {
             &format!("addons kubelet {cnis} upgrade kernel registry"),
         ),
         ("tests/cli/help.rs", ""),
-        ("egress/src/routes/tests.rs", ""),
+        ("gateway/src/routes/tests.rs", ""),
         ("server/src/grpc/tests/a.rs", ""),
     ] {
         let affected = tiers::ALL

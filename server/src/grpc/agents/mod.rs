@@ -716,7 +716,7 @@ impl Agent for AgentService {
                 // An agent that skips calls learns later of changes to its attachments, so only a
                 // busy leader allows it.
                 counts_session_heartbeats: !is_needed
-                    && (pause > IPAM_HEARTBEAT || holdfast_egress::simulates_large_cluster()),
+                    && (pause > IPAM_HEARTBEAT || holdfast_gateway::simulates_large_cluster()),
                 awaits_report,
             }
         });

@@ -457,7 +457,7 @@ async fn only_gateway_and_prefix_length_of_an_ip_pool_are_immutable() {
 #[test]
 fn kubectl_reads_values_as_the_test_data_says() {
     let path = format!(
-        "{}/k8s/manifests/testdata/kubectl.yaml",
+        "{}/k8s-bridge/manifests/testdata/kubectl.yaml",
         holdfast_test_support::ROOT
     );
     let read = control_plane()

@@ -1,0 +1,295 @@
+//! Lease renewal without a leader. The agent requests vouches from the witnesses, and may be a
+//! witness itself.
+//!
+//! `gateway/FENCING.md` has the argument. The timing of a vouch affects only availability. Safety
+//! requires that a witness counts every vouch, and never returns to an earlier witness set.
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use holdfast_api::gateway::derive_key;
+use holdfast_api::v1::peer_message::Kind;
+use holdfast_api::v1::{PeerMessage, WitnessConfig, WitnessSet};
+use prost::Message;
+use ring::hmac;
+
+use crate::files;
+
+/// After an outage a witness keeps vouching for this long, because other agents may find the leader
+/// later.
+const OUTAGE_GRACE: Duration = Duration::from_secs(5);
+
+/// One request to all witnesses.
+struct Ballot {
+    nonce: u64,
+    /// The key of a lease that was armed before.
+    lease: u32,
+    vouched: BTreeSet<String>,
+}
+
+/// Saves the configuration for the next agent in this boot.
+pub type SaveConfig = Box<dyn FnMut(&WitnessConfig) -> io::Result<()> + Send>;
+
+pub struct Witness {
+    node: String,
+    save: SaveConfig,
+    config: WitnessConfig,
+    ballot: Option<Ballot>,
+    vouches: u64,
+    /// When it last vouched for each Node.
+    vouched: HashMap<String, Instant>,
+    /// The start and end of the current period of uninterrupted grants from a leader.
+    leader_span: Option<(Instant, Instant)>,
+    /// Whether the last grant had `is_leader_busy`. The leader then accepts no stream, which is an
+    /// outage to other Nodes.
+    is_leader_busy: bool,
+}
+
+impl Witness {
+    /// `config` is the last one that an agent has saved in this boot.
+    pub fn new(node: String, config: WitnessConfig, save: SaveConfig) -> Witness {
+        Witness {
+            node,
+            save,
+            config,
+            ballot: None,
+            vouches: 0,
+            vouched: HashMap::new(),
+            leader_span: None,
+            is_leader_busy: false,
+        }
+    }
+
+    pub fn open(node: String, file: PathBuf) -> Witness {
+        let config = fs::read(&file)
+            .ok()
+            .and_then(|bytes| WitnessConfig::decode(&*bytes).ok())
+            .unwrap_or_default();
+        Witness::new(
+            node,
+            config,
+            Box::new(move |it| {
+                files::write_atomically(&file, &it.encode_to_vec(), 0o600).map(drop)
+            }),
+        )
+    }
+
+    pub fn configure(&mut self, config: WitnessConfig) -> io::Result<()> {
+        if config
+            .sets
+            .last()
+            .is_some_and(|set| set.generation >= self.generation())
+        {
+            (self.save)(&config)?;
+            self.config = config;
+            self.ballot = None;
+        }
+        Ok(())
+    }
+
+    pub fn node(&self) -> &str {
+        &self.node
+    }
+
+    pub fn sets(&self) -> &[WitnessSet] {
+        &self.config.sets
+    }
+
+    pub fn generation(&self) -> u64 {
+        self.sets().last().map_or(0, |set| set.generation)
+    }
+
+    pub fn vouches(&self) -> u64 {
+        self.vouches
+    }
+
+    /// The longest lease that the witnesses vouch for.
+    pub fn max_lease(&self) -> Option<Duration> {
+        self.sets()
+            .last()
+            .map(|set| Duration::from_millis(set.lease_ms))
+    }
+
+    /// Records a grant of this duration. The leader counts as unreachable after a third of it.
+    pub fn record_grant(&mut self, lease: Duration, is_leader_busy: bool, now: Instant) {
+        let since = self
+            .leader_span
+            .filter(|_| self.has_leader(now))
+            .map_or(now, |(since, _)| since);
+        self.leader_span = Some((since, now + lease / 3));
+        self.is_leader_busy = is_leader_busy;
+    }
+
+    pub fn has_leader(&self, now: Instant) -> bool {
+        self.leader_span.is_some_and(|(_, until)| now < until)
+    }
+
+    /// Returns a request to each witness, for a lease that is already armed.
+    pub fn request_vouches(
+        &mut self,
+        lease: u32,
+        length: Duration,
+        nonce: u64,
+    ) -> Vec<(String, PeerMessage)> {
+        self.ballot = (Some(length) <= self.max_lease()).then(|| Ballot {
+            nonce,
+            lease,
+            vouched: BTreeSet::new(),
+        });
+        let keys = self.config.keys.iter().filter(|_| self.ballot.is_some());
+        keys.map(|(witness, key)| (witness.clone(), self.sign_message(Kind::Ask, nonce, key)))
+            .collect()
+    }
+
+    /// Returns the vouch, or `None` if this agent refuses.
+    pub fn handle_vouch_request(
+        &mut self,
+        request: &PeerMessage,
+        now: Instant,
+    ) -> Option<PeerMessage> {
+        let key = derive_key(
+            Some(&self.config.own_key).filter(|key| !key.is_empty())?,
+            &request.node,
+        );
+        let lease = self.max_lease()?;
+        let goes_on = self
+            .leader_span
+            .is_some_and(|(since, _)| now < since + OUTAGE_GRACE)
+            && self
+                .vouched
+                .get(&request.node)
+                .is_some_and(|at| now < *at + lease);
+        if !has_valid_signature(request, &key)
+            || (self.has_leader(now) && !self.is_leader_busy && !goes_on)
+        {
+            return None;
+        }
+        self.vouches += 1;
+        self.vouched.insert(request.node.clone(), now);
+        Some(self.sign_message(Kind::Vouch, request.nonce, &key))
+    }
+
+    /// Returns the key of the lease once a majority has vouched for it.
+    pub fn handle_vouch(&mut self, answer: &PeerMessage) -> Option<u32> {
+        let key = self.config.keys.get(&answer.node)?;
+        let ballot = self
+            .ballot
+            .as_mut()
+            .filter(|it| it.nonce == answer.nonce && has_valid_signature(answer, key))?;
+        ballot.vouched.insert(answer.node.clone());
+        self.ballot
+            .take_if(|it| it.vouched.len() > self.config.keys.len() / 2)
+            .map(|it| it.lease)
+    }
+
+    fn sign_message(&self, kind: Kind, nonce: u64, key: &[u8]) -> PeerMessage {
+        let mac = hmac::sign(
+            &hmac::Key::new(hmac::HMAC_SHA256, key),
+            &signed_bytes(kind.into(), nonce),
+        );
+        PeerMessage {
+            kind: kind.into(),
+            node: self.node.clone(),
+            nonce,
+            mac: mac.as_ref().to_vec(),
+        }
+    }
+}
+
+fn has_valid_signature(message: &PeerMessage, key: &[u8]) -> bool {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, key);
+    hmac::verify(
+        &key,
+        &signed_bytes(message.kind, message.nonce),
+        &message.mac,
+    )
+    .is_ok()
+}
+
+fn signed_bytes(kind: i32, nonce: u64) -> Vec<u8> {
+    [&kind.to_be_bytes()[..], &nonce.to_be_bytes()].concat()
+}
+
+#[test]
+fn a_lease_is_renewed_only_by_a_majority_of_leaderless_witnesses_that_have_the_key() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let now = Instant::now();
+    let lease = Duration::from_secs(3);
+    let open = |node: &str, generation| {
+        let mut agent = Witness::open(node.to_owned(), dir.path().join(node));
+        let own_key = |witness| derive_key(&[generation], witness);
+        let keys = ["a", "b", "c"]
+            .map(|witness| (witness.to_owned(), derive_key(&own_key(witness), node)))
+            .into();
+        let sets = vec![WitnessSet {
+            generation: generation.into(),
+            lease_ms: 3_000,
+            members: Vec::new(),
+        }];
+        agent
+            .configure(WitnessConfig {
+                sets,
+                keys,
+                own_key: own_key(node),
+            })
+            .expect("saves");
+        agent
+    };
+    let mut holder = open("holder", 1);
+    let mut a = open("a", 1);
+    let mut b = open("b", 1);
+    let mut c = open("c", 2);
+    let earlier: HashMap<_, _> = holder.request_vouches(6, lease, 1).into_iter().collect();
+    let asks: HashMap<_, _> = holder.request_vouches(7, lease, 2).into_iter().collect();
+    assert_eq!(
+        open("c", 1).generation(),
+        2,
+        "a successor does not return to an earlier set"
+    );
+    assert_eq!(
+        c.handle_vouch_request(&asks["c"], now),
+        None,
+        "it has left the set"
+    );
+    assert_eq!(
+        a.handle_vouch_request(&asks["b"], now),
+        None,
+        "it is signed for another witness"
+    );
+    b.record_grant(lease, false, now);
+    assert_eq!(
+        b.handle_vouch_request(&asks["b"], now),
+        None,
+        "it has a leader"
+    );
+
+    let vouch = a
+        .handle_vouch_request(&asks["a"], now)
+        .expect("it has no leader");
+    let forged = PeerMessage {
+        node: "b".to_owned(),
+        ..vouch.clone()
+    };
+    let stale = b
+        .handle_vouch_request(&earlier["b"], now + lease)
+        .expect("its leader is gone");
+    assert_eq!(
+        [&vouch, &vouch, &forged, &stale].map(|it| holder.handle_vouch(it)),
+        [None; 4]
+    );
+    assert_eq!(
+        b.handle_vouch_request(&asks["b"], now + lease)
+            .and_then(|it| holder.handle_vouch(&it)),
+        Some(7)
+    );
+    assert_eq!(
+        (
+            a.vouches(),
+            b.vouches(),
+            holder.request_vouches(8, lease * 2, 3).len()
+        ),
+        (1, 2, 0)
+    );
+}
