@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_statemachine::command::{
     Contiguity, DeletePool, EgressItem, Grant, Kubelet, Labels, Observe, Observed, Owner, OwnerRef,
-    PodOwner, PutEgress, PutNode, PutPool, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve,
-    ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Tenants,
+    PodOwner, PutEgress, PutNode, PutPool, RangeSpec, ReleaseGrant, ReleaseReservation,
+    ReservationId, Reserve, ReserveSpec, Retention, Selector, Subnet, Tenants,
 };
 use holdfast_statemachine::{
     Action, Applied, Command, Entry, Ledger, Name, PoolId, PoolKind, Source,
@@ -130,8 +130,8 @@ fn v4_pool(name: &str, first: u32, count: u32, cool_down: u64) -> Action {
     )
 }
 
-fn set(name: &str) -> StatefulSetId {
-    StatefulSetId {
+fn set(name: &str) -> ReservationId {
+    ReservationId {
         namespace: "n".into(),
         name: name.into(),
     }

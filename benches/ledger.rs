@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use criterion::{Criterion, criterion_group, criterion_main};
 use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, EgressItem, Grant, Kubelet, Labels, Owner, PutEgress, PutNode,
-    PutPool, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec, Retention,
-    Selector, StatefulSetId, Subnet, Tenants,
+    PutPool, RangeSpec, ReleaseGrant, ReleaseReservation, ReservationId, Reserve, ReserveSpec,
+    Retention, Selector, Subnet, Tenants,
 };
 use holdfast_statemachine::row::{PoolId, PoolKind};
 use holdfast_statemachine::{Action, Applied, Command, Entry, Ledger, Source};
@@ -283,7 +283,7 @@ fn block(c: &mut Criterion) {
         bench.apply(some.iter().map(grant).collect());
     }
 
-    let id = StatefulSetId {
+    let id = ReservationId {
         namespace: "default".into(),
         name: "web".into(),
     };

@@ -8,8 +8,8 @@
 use std::time::{Duration, Instant};
 
 use holdfast_statemachine::command::{
-    Contiguity, Labels, PutPool, RaiseRules, RangeSpec, ReleaseReservation, Reserve, ReserveSpec,
-    Retention, Selector, StatefulSetId, Subnet, Tenants,
+    Contiguity, Labels, PutPool, RaiseRules, RangeSpec, ReleaseReservation, ReservationId, Reserve,
+    ReserveSpec, Retention, Selector, Subnet, Tenants,
 };
 use holdfast_statemachine::row::AllocationOrder;
 use holdfast_statemachine::set_aside::RETURN_PERIOD;
@@ -44,8 +44,8 @@ fn apply(ledger: &mut Ledger, action: Action) -> Duration {
     took
 }
 
-fn name_set(number: u32) -> StatefulSetId {
-    StatefulSetId {
+fn name_set(number: u32) -> ReservationId {
+    ReservationId {
         namespace: format!("team-{}", number % 101).into(),
         name: format!("db-{number}").into(),
     }

@@ -13,8 +13,8 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Grant, Kubelet, Labels,
     Observe, Observed, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode, PutPool, PutSettings,
-    RangeSpec, Rebalance, ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec, Retention,
-    Selector, StatefulSetId, Subnet, Sweep, Tenants, Undrain, Unpin,
+    RangeSpec, Rebalance, ReleaseGrant, ReleaseReservation, ReservationId, Reserve, ReserveSpec,
+    Retention, Selector, Subnet, Sweep, Tenants, Undrain, Unpin,
 };
 use holdfast_statemachine::store::Options;
 use holdfast_statemachine::{Action, Command, Entry, PoolId, PoolKind, Source, Store};
@@ -350,8 +350,8 @@ fn pool_name(n: u64) -> String {
     format!("pool-{n}")
 }
 
-fn set(n: u64) -> StatefulSetId {
-    StatefulSetId {
+fn set(n: u64) -> ReservationId {
+    ReservationId {
         namespace: "default".into(),
         name: format!("set-{n}").into(),
     }

@@ -11,7 +11,7 @@ pub use crate::mode::Mode;
 use crate::Name;
 use crate::command::{Owner, PodOwner, PutEgress};
 use crate::holder::Holder;
-use crate::object::{PoolId, StatefulSetId};
+use crate::object::{PoolId, ReservationId};
 
 /// See [`crate::Action::Adopt`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,7 +71,7 @@ pub enum AdoptedBy {
     /// An ordinal of a StatefulSet.
     Ordinal {
         /// The StatefulSet.
-        id: StatefulSetId,
+        id: ReservationId,
         /// Its UID.
         uid: Name,
         /// The ordinal.

@@ -11,7 +11,7 @@ use crate::conflict::Conflict;
 use crate::floating::FloatingPlacement;
 use crate::holder::{Holder, PodRef};
 use crate::mode::Mode;
-use crate::object::{ObjectId, PoolId, StatefulSetId};
+use crate::object::{ObjectId, PoolId, ReservationId};
 use crate::session::{Liveness, Session};
 use crate::waiting::Waiting;
 use crate::{Millis, Name, Revision, Rules};
@@ -104,7 +104,7 @@ pub enum Event {
     /// A Pod was bound to an ordinal.
     Bound {
         /// The reservation.
-        id: StatefulSetId,
+        id: ReservationId,
         /// The ordinal.
         ordinal: u32,
         /// The Pod.
@@ -113,7 +113,7 @@ pub enum Event {
     /// A Pod is gone from its ordinal.
     Unbound {
         /// The reservation.
-        id: StatefulSetId,
+        id: ReservationId,
         /// The ordinal.
         ordinal: u32,
         /// The Pod.
@@ -122,7 +122,7 @@ pub enum Event {
     /// The retention of an ordinal began, or ended because the ordinal is wanted or bound again.
     Retained {
         /// The reservation.
-        id: StatefulSetId,
+        id: ReservationId,
         /// The ordinal.
         ordinal: u32,
         /// The end of the retention; `None` if the retention ended.
@@ -288,7 +288,7 @@ pub enum Event {
     /// A Pod that was bound already reported the addresses that it runs with: R25.8.
     Running {
         /// The reservation.
-        id: StatefulSetId,
+        id: ReservationId,
         /// The ordinal.
         ordinal: u32,
         /// The Pod.

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::holder::{Holder, PodRef};
-pub use crate::object::{ObjectId, Source, StatefulSetId};
+pub use crate::object::{ObjectId, ReservationId, Source};
 use crate::object::{PoolId, PoolKind};
 pub use crate::pool_options::{PeerSource, PoolOptions};
 use crate::settings::Policy;
@@ -155,7 +155,7 @@ pub enum Contiguity {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reserve {
     /// Identity.
-    pub id: StatefulSetId,
+    pub id: ReservationId,
     /// The StatefulSet's UID. Another UID takes the reservation over: R6.15.
     pub uid: Name,
     /// The requested addresses and policies.
@@ -230,7 +230,7 @@ impl ReserveSpec {
     }
 
     /// The same for this reservation, which may be a floating one.
-    pub fn pools_for(&self, id: &StatefulSetId) -> Vec<PoolId> {
+    pub fn pools_for(&self, id: &ReservationId) -> Vec<PoolId> {
         let kind = id.pool_kind();
         self.pools
             .iter()
@@ -246,7 +246,7 @@ impl ReserveSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseReservation {
     /// Identity.
-    pub id: StatefulSetId,
+    pub id: ReservationId,
     /// Releases only the reservation of the StatefulSet with this UID.
     pub uid: Name,
 }
@@ -255,7 +255,7 @@ pub struct ReleaseReservation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseRetained {
     /// The reservation.
-    pub id: StatefulSetId,
+    pub id: ReservationId,
     /// The ordinal. `None` means all spare ordinals.
     pub ordinal: Option<u32>,
 }
@@ -314,7 +314,7 @@ pub struct PodOwner {
     /// The interface inside the sandbox, if it is known.
     pub interface: Option<Name>,
     /// The StatefulSet that it belongs to, if to any, and its ordinal there.
-    pub ordinal: Option<(StatefulSetId, u32)>,
+    pub ordinal: Option<(ReservationId, u32)>,
     /// The labels of its Namespace, for pools that select Namespaces: R20.3. Ignored for a Pod of a
     /// StatefulSet.
     pub namespace_labels: Labels,
@@ -646,5 +646,5 @@ pub struct Observed {
     /// Its owner, as that allocator names it.
     pub owner: Name,
     /// The ordinal that it is reserved for, if it is reserved for a StatefulSet.
-    pub ordinal: Option<(StatefulSetId, u32)>,
+    pub ordinal: Option<(ReservationId, u32)>,
 }

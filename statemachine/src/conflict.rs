@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::holder::{Holder, PodRef};
-use crate::object::{PoolId, StatefulSetId};
+use crate::object::{PoolId, ReservationId};
 use crate::waiting::Waiting;
 use crate::{Name, codec};
 
@@ -73,7 +73,7 @@ pub enum ConflictReason {
     /// The Pod is bound to another ordinal, and holds the address itself.
     PodBound {
         /// The reservation.
-        id: StatefulSetId,
+        id: ReservationId,
         /// The ordinal.
         ordinal: u32,
     },

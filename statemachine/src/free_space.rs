@@ -12,7 +12,7 @@ use std::net::IpAddr;
 
 use crate::address::number;
 use crate::command::Contiguity;
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 use crate::run_set::RunSet;
 use crate::{Millis, Range};
 use span::Span;
@@ -201,7 +201,7 @@ impl FreeSpace {
 
     /// Records that a block of `owner` ends at `last`, and wants `want` addresses of headroom after
     /// it.
-    pub fn set_tail(&mut self, last: IpAddr, owner: &StatefulSetId, want: u32) {
+    pub fn set_tail(&mut self, last: IpAddr, owner: &ReservationId, want: u32) {
         if let Some(span) = self.span_mut(last) {
             span.set_tail(number(last), owner, want);
         }
@@ -245,7 +245,7 @@ impl FreeSpace {
     }
 
     /// The reservation whose headroom contains the address, if any.
-    pub fn headroom_owner(&self, address: IpAddr) -> Option<&StatefulSetId> {
+    pub fn headroom_owner(&self, address: IpAddr) -> Option<&ReservationId> {
         self.span(address)?.headroom_owner(number(address))
     }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::Name;
-use crate::object::{FLOATING_LABEL, Source, StatefulSetId};
+use crate::object::{FLOATING_LABEL, ReservationId, Source};
 use crate::owner_kind::ReservationOwner;
 
 /// A Pod. The sandbox and the interface are known only for requests from the CNI plugin.
@@ -29,7 +29,7 @@ pub enum Holder {
     /// An ordinal of a reservation.
     Ordinal {
         /// The reservation.
-        id: StatefulSetId,
+        id: ReservationId,
         /// The ordinal.
         ordinal: u32,
         /// Whether the address was superseded, and is only kept while a Pod may use it: R5.1.

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use crate::Name;
 use crate::address_user::{AddressUser, UserKind};
 use crate::attachment::AttachmentId;
-use crate::object::{PoolId, PoolKind, StatefulSetId};
+use crate::object::{PoolId, PoolKind, ReservationId};
 
 /// A key component. Its encoding preserves order, and is prefix-free.
 pub(crate) trait KeyBytes: Sized {
@@ -82,14 +82,14 @@ impl KeyBytes for Name {
     }
 }
 
-impl KeyBytes for StatefulSetId {
+impl KeyBytes for ReservationId {
     fn encode_to(&self, bytes: &mut Vec<u8>) {
         self.namespace.encode_to(bytes);
         self.name.encode_to(bytes);
     }
 
-    fn decode_from(rest: &mut &[u8]) -> Option<StatefulSetId> {
-        Some(StatefulSetId {
+    fn decode_from(rest: &mut &[u8]) -> Option<ReservationId> {
+        Some(ReservationId {
             namespace: Name::decode_from(rest)?,
             name: Name::decode_from(rest)?,
         })

@@ -13,7 +13,7 @@ use crate::attachment::AttachmentId;
 use crate::codec::CodecError;
 use crate::keys::KeyBytes;
 use crate::layouts::Layouts;
-use crate::object::{ObjectId, PoolId, Source, StatefulSetId};
+use crate::object::{ObjectId, PoolId, ReservationId, Source};
 use crate::packed::{Pack, PackedMap};
 use crate::ports::PortsRow;
 use crate::row::{
@@ -230,9 +230,9 @@ row_kinds! {
     /// Released addresses in cool-down.
     6 Cooling(IpAddr) cooling: CoolingRow in PackedMap;
     /// StatefulSets' reservations.
-    7 Reservation(StatefulSetId) reservations: ReservationRow in BTreeMap;
+    7 Reservation(ReservationId) reservations: ReservationRow in BTreeMap;
     /// Ordinals that have or had a Pod.
-    8 Ordinal((StatefulSetId, u32)) ordinals: OrdinalRow in PackedMap;
+    8 Ordinal((ReservationId, u32)) ordinals: OrdinalRow in PackedMap;
     /// Egresses.
     9 Egress(Name) egresses: EgressRow in BTreeMap;
     /// The opaque remainder of each Egress's spec.
@@ -264,7 +264,7 @@ row_kinds! {
     /// The addresses of Nodes, since cluster version 2.
     23 NodeAddresses(Name) node_addresses: NodeAddresses in BTreeMap;
     /// The addresses that bound Pods run with, since cluster version 2.
-    24 Running((StatefulSetId, u32)) running: RunningRow in BTreeMap;
+    24 Running((ReservationId, u32)) running: RunningRow in BTreeMap;
     /// The zonal Egresses, since cluster version 2.
     25 EgressSpread(Name) egress_spreads: EgressSpread in BTreeMap;
     /// The identities of the Pods whose addresses outlive them, since cluster version 4.
@@ -280,7 +280,7 @@ row_kinds! {
     /// The addresses that static owners have freed, since cluster version 5.
     31 Remembered(IpAddr) remembered: RememberedRow in PackedMap;
     /// The owners whose records name the addresses of others, since cluster version 5.
-    32 Displaced(StatefulSetId) displaced: DisplacedRow in BTreeMap;
+    32 Displaced(ReservationId) displaced: DisplacedRow in BTreeMap;
     /// The held addresses that their owners have used, since cluster version 5.
     33 Confirmed(IpAddr) confirmed: ConfirmedRow in PackedMap;
     /// The scheduled Pods with floating IPs, by UID, since cluster version 5.
@@ -369,7 +369,7 @@ impl Tables {
 
     /// Whether a reservation was adopted and never declared, so that its ordinals are kept though
     /// nothing wants them.
-    pub fn is_adopted(&self, id: &StatefulSetId) -> bool {
+    pub fn is_adopted(&self, id: &ReservationId) -> bool {
         let told = self
             .reservations
             .get(id)

@@ -48,14 +48,14 @@ impl fmt::Display for PoolId {
 /// A StatefulSet's identity; also that of its reservation. Its reservation on a network is named
 /// `SET@NETWORK`: R24.1. The reservation of an IPAMClaim is named `ipamclaim:NAME`: R26.1.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct StatefulSetId {
+pub struct ReservationId {
     /// Namespace.
     pub namespace: Name,
     /// Name.
     pub name: Name,
 }
 
-impl StatefulSetId {
+impl ReservationId {
     /// Whether this reservation is of floating IPs: R29.1.
     pub fn is_floating(&self) -> bool {
         self.network() == Some(FLOATING_LABEL)
@@ -71,8 +71,8 @@ impl StatefulSetId {
     }
 
     /// The reservation of an IPAMClaim.
-    pub fn for_claim(namespace: &str, claim: &str) -> StatefulSetId {
-        StatefulSetId {
+    pub fn for_claim(namespace: &str, claim: &str) -> ReservationId {
+        ReservationId {
             namespace: namespace.into(),
             name: format!("{CLAIM_PREFIX}{claim}").into(),
         }
@@ -139,15 +139,15 @@ impl StatefulSetId {
 
     /// The reservation of the same StatefulSet on a network.
     #[must_use]
-    pub fn on_network(&self, network: &str) -> StatefulSetId {
-        StatefulSetId {
+    pub fn on_network(&self, network: &str) -> ReservationId {
+        ReservationId {
             namespace: self.namespace.clone(),
             name: format!("{}@{network}", self.set_name()).into(),
         }
     }
 
     /// Whether this is the other reservation, or the StatefulSet that has it.
-    pub fn includes(&self, other: &StatefulSetId) -> bool {
+    pub fn includes(&self, other: &ReservationId) -> bool {
         self.namespace == other.namespace
             && (self.name == other.name || self.name == other.set_name())
     }
@@ -158,7 +158,7 @@ impl StatefulSetId {
     }
 }
 
-impl fmt::Display for StatefulSetId {
+impl fmt::Display for ReservationId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.namespace, self.name)
     }
@@ -170,7 +170,7 @@ pub enum ObjectId {
     /// A pool.
     Pool(PoolId),
     /// A StatefulSet's reservation.
-    Reservation(StatefulSetId),
+    Reservation(ReservationId),
     /// An Egress.
     Egress(Name),
     /// A Node.

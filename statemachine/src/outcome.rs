@@ -12,7 +12,7 @@ use crate::attachment::AttachmentId;
 use crate::conflict::Conflict;
 use crate::holder::{Holder, PodRef};
 use crate::mode::Mode;
-use crate::object::{PoolId, Source, StatefulSetId};
+use crate::object::{PoolId, ReservationId, Source};
 use crate::settings::Policy;
 use crate::tenant_denial::Barred;
 use crate::waiting::format_address_outside;
@@ -115,7 +115,7 @@ pub enum Note {
     /// An address was granted that lay in the headroom of another reservation.
     WasHeadroom {
         /// The reservation.
-        of: StatefulSetId,
+        of: ReservationId,
     },
     /// The requested capacity was clamped to 0..=255.
     CapacityClamped {
@@ -340,7 +340,7 @@ pub enum Rejection {
     #[error("{} {why}", .id.describe_ordinal(*.ordinal))]
     StillNeeded {
         /// The reservation.
-        id: StatefulSetId,
+        id: ReservationId,
         /// The ordinal.
         ordinal: u32,
         /// Why it is not spare.
@@ -383,7 +383,7 @@ pub enum Rejection {
     #[error("{} has no address yet{}", .id.describe_ordinal(*.ordinal), format_reasons(.waiting))]
     Unreserved {
         /// The reservation.
-        id: StatefulSetId,
+        id: ReservationId,
         /// The ordinal.
         ordinal: u32,
         /// The reservation's recorded pending reasons.

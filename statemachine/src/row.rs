@@ -23,7 +23,7 @@ pub use crate::witness::Witnesses;
 use crate::command::{Kubelet, PutPool, ReserveSpec, Retention};
 use crate::conflict::Conflict;
 use crate::mode::Mode;
-use crate::object::{Source, StatefulSetId};
+use crate::object::{ReservationId, Source};
 use crate::waiting::Waiting;
 use crate::{Millis, Name, Range, Revision, Rules};
 
@@ -123,7 +123,7 @@ pub struct PoolWork {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PoolUser {
     /// A reservation names an IPPool.
-    Reservation(StatefulSetId),
+    Reservation(ReservationId),
     /// An Egress names an ExternalIPPool.
     Egress(CreationKey),
 }

@@ -4,7 +4,7 @@
 //! object can have.
 
 use crate::command::RaiseRules;
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 use crate::{Action, Command, Source};
 
 /// What the voters' clocks say about the time of an entry, and of those after it.
@@ -38,8 +38,8 @@ impl TimeNote {
 }
 
 /// The key of the `DisplacedRow` that says until when the time was not in doubt.
-pub(crate) fn build_doubt_key() -> StatefulSetId {
-    StatefulSetId {
+pub(crate) fn build_doubt_key() -> ReservationId {
+    ReservationId {
         namespace: "_".into(),
         name: "time_in_doubt".into(),
     }

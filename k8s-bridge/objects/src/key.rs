@@ -3,7 +3,7 @@
 use std::fmt;
 
 use holdfast_statemachine::Name;
-use holdfast_statemachine::command::{ObjectId, StatefulSetId};
+use holdfast_statemachine::command::{ObjectId, ReservationId};
 use holdfast_statemachine::owner_kind::{EgressOwner, ReservationOwner};
 use holdfast_statemachine::row::{PoolId, PoolKind};
 
@@ -50,7 +50,7 @@ impl Key {
     }
 
     /// The key of the StatefulSet that has a reservation, or of the IPAMClaim.
-    pub fn stateful_set(id: &StatefulSetId) -> Key {
+    pub fn stateful_set(id: &ReservationId) -> Key {
         let (kind, name) = match id.owner() {
             ReservationOwner::StatefulSet(set) | ReservationOwner::Network { set, .. } => {
                 (Kind::StatefulSet, set)
@@ -91,7 +91,7 @@ impl Key {
         let name = self.name.clone();
         Some(match self.kind {
             Kind::Namespace | Kind::Network | Kind::CiliumPolicy => return None,
-            Kind::IpamClaim => ObjectId::Reservation(StatefulSetId::for_claim(&namespace, &name)),
+            Kind::IpamClaim => ObjectId::Reservation(ReservationId::for_claim(&namespace, &name)),
             Kind::IpPool => ObjectId::Pool(PoolId {
                 kind: PoolKind::IpPool,
                 name,
@@ -102,7 +102,7 @@ impl Key {
             }),
             Kind::Node => ObjectId::Node(name),
             Kind::Pod => ObjectId::Pod(namespace, name),
-            Kind::StatefulSet => ObjectId::Reservation(StatefulSetId { namespace, name }),
+            Kind::StatefulSet => ObjectId::Reservation(ReservationId { namespace, name }),
             Kind::Egress => ObjectId::Egress(name),
         })
     }

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 
 use holdfast_k8s_status::{ListedAddress, listed_items};
 use holdfast_statemachine::Name;
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use serde_json::Value;
 
 /// An ordinal of a StatefulSet.
-pub type OrdinalId = (StatefulSetId, u32);
+pub type OrdinalId = (ReservationId, u32);
 
 /// A valid entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ fn build_entry(index: usize, listed: ListedAddress) -> Entry {
     let ListedAddress { address, owner } = listed;
     let ordinal = owner.stateful_set.map(|set| {
         (
-            StatefulSetId {
+            ReservationId {
                 namespace: set.namespace,
                 name: set.name,
             },
@@ -103,7 +103,7 @@ mod tests {
         assert_eq!(
             entries[1].ordinal,
             Some((
-                StatefulSetId {
+                ReservationId {
                     namespace: "db".into(),
                     name: "s".into()
                 },

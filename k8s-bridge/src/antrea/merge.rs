@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_k8s_status::json_bytes;
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use serde_json::{Map, Value};
 
 use super::shared_list::Missing;
@@ -17,7 +17,7 @@ pub struct Merged {
     /// The added entries.
     pub added: Vec<Missing>,
     /// StatefulSets whose entries do not fit, and how many entries each has. None of them is added.
-    pub too_large: BTreeMap<StatefulSetId, usize>,
+    pub too_large: BTreeMap<ReservationId, usize>,
 }
 
 /// Removes the entries at the indexes `released`, and appends the missing ones. Everything else is
@@ -30,10 +30,10 @@ pub fn merge_entries(
     status: &Value,
     released: &BTreeSet<usize>,
     missing: Vec<Missing>,
-    held_back: &BTreeSet<StatefulSetId>,
+    held_back: &BTreeSet<ReservationId>,
     largest: usize,
 ) -> Merged {
-    let mut sets: BTreeMap<StatefulSetId, Vec<Missing>> = BTreeMap::new();
+    let mut sets: BTreeMap<ReservationId, Vec<Missing>> = BTreeMap::new();
     for one in missing {
         if !held_back.contains(&one.ordinal.0) {
             sets.entry(one.ordinal.0.clone()).or_default().push(one);
@@ -90,8 +90,8 @@ mod tests {
 
     use super::*;
 
-    fn id(name: &str) -> StatefulSetId {
-        StatefulSetId {
+    fn id(name: &str) -> ReservationId {
+        ReservationId {
             namespace: "db".into(),
             name: name.into(),
         }

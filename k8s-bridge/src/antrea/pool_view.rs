@@ -9,7 +9,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_status::STATUS_MAX;
 use holdfast_k8s_translate::{Accepted, translate};
 use holdfast_statemachine::adopt::Mode;
-use holdfast_statemachine::command::{Observe, Observed, StatefulSetId};
+use holdfast_statemachine::command::{Observe, Observed, ReservationId};
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, PoolId, Range, Revision, pool_spec};
 
@@ -167,10 +167,10 @@ impl PoolView {
     pub fn merge_with_ledger(
         &self,
         list: &SharedList,
-    ) -> (Merged, BTreeMap<StatefulSetId, UnlistedCause>) {
+    ) -> (Merged, BTreeMap<ReservationId, UnlistedCause>) {
         let mut listed: BTreeMap<IpAddr, Ownership> = BTreeMap::new();
         let mut released = BTreeSet::new();
-        let mut held_back: BTreeSet<StatefulSetId> = BTreeSet::new();
+        let mut held_back: BTreeSet<ReservationId> = BTreeSet::new();
         for (entry, ownership) in self.entries.iter().zip(&self.ownership) {
             listed.insert(entry.address, *ownership);
             match (ownership, &entry.ordinal) {
@@ -184,7 +184,7 @@ impl PoolView {
         }
 
         let mut missing = Vec::new();
-        let mut unlisted: BTreeMap<StatefulSetId, UnlistedCause> = BTreeMap::new();
+        let mut unlisted: BTreeMap<ReservationId, UnlistedCause> = BTreeMap::new();
         for (address, held) in &self.held {
             if held.is_superseded && !held.is_used && !list.was_listed(*address, &held.ordinal) {
                 // The address was superseded before it was ever listed.
@@ -342,7 +342,7 @@ mod tests {
             .collect();
         let of = |set: &str, index| {
             Some((
-                StatefulSetId {
+                ReservationId {
                     namespace: "db".into(),
                     name: set.into(),
                 },

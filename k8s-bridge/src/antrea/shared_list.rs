@@ -222,7 +222,7 @@ fn build_reserved_entry(address: IpAddr, (id, ordinal): &OrdinalId) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_statemachine::command::StatefulSetId;
+    use holdfast_statemachine::command::ReservationId;
     use serde_json::json;
 
     use super::super::entries::parse_entries;
@@ -230,7 +230,7 @@ mod tests {
 
     fn of(set: &str, index: u32) -> OrdinalId {
         (
-            StatefulSetId {
+            ReservationId {
                 namespace: "db".into(),
                 name: set.into(),
             },

@@ -9,7 +9,7 @@ use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_status::{Awaited, json_bytes};
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use holdfast_statemachine::{Name, PoolId, PoolKind, Revision};
 use tokio::time::Instant;
 use tracing::warn;
@@ -192,7 +192,7 @@ fn warn_bad_entries(pass: &mut Pass<ExtraState>, view: &PoolView) {
 fn report_unlisted(
     pass: &Pass<ExtraState>,
     revision: Revision,
-    unlisted: BTreeMap<StatefulSetId, UnlistedCause>,
+    unlisted: BTreeMap<ReservationId, UnlistedCause>,
 ) {
     let context = &pass.context;
     let pool = &pass.key;

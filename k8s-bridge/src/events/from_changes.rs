@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::change::MoveReason;
-use holdfast_statemachine::command::{ObjectId, StatefulSetId};
+use holdfast_statemachine::command::{ObjectId, ReservationId};
 use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{self as statemachine, Change, Name, PoolId, Range, Waiting, address};
@@ -47,7 +47,7 @@ struct EgressChanges {
 
 #[derive(Default)]
 struct Changes {
-    sets: BTreeMap<StatefulSetId, SetChanges>,
+    sets: BTreeMap<ReservationId, SetChanges>,
     egresses: BTreeMap<Name, EgressChanges>,
     /// The Events of pools and Pods, which need no merging.
     others: Vec<Event>,
@@ -87,7 +87,7 @@ pub fn from_changes(
 }
 
 impl Changes {
-    fn set_changes_mut(&mut self, id: &StatefulSetId) -> &mut SetChanges {
+    fn set_changes_mut(&mut self, id: &ReservationId) -> &mut SetChanges {
         self.sets.entry(id.clone()).or_default()
     }
 
@@ -483,7 +483,7 @@ mod tests {
 
     fn of(ordinal: u32, former: bool) -> Holder {
         Holder::Ordinal {
-            id: StatefulSetId {
+            id: ReservationId {
                 namespace: "db".into(),
                 name: "pg".into(),
             },
@@ -545,7 +545,7 @@ mod tests {
 
     #[test]
     fn a_reservation_that_waits_says_how_many_addresses_are_free() {
-        let id = StatefulSetId {
+        let id = ReservationId {
             namespace: "db".into(),
             name: "pg".into(),
         };
@@ -575,7 +575,7 @@ mod tests {
 
     #[test]
     fn the_end_of_a_wait_emits_an_event() {
-        let id = StatefulSetId {
+        let id = ReservationId {
             namespace: "db".into(),
             name: "pg".into(),
         };

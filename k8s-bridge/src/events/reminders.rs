@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use holdfast_statemachine::row::ReservationRow;
 use holdfast_statemachine::{Millis, Source};
 use jiff::Timestamp;
@@ -108,9 +108,9 @@ impl Reminders {
     fn find_due_waits(
         &self,
         due: impl Fn(Timestamp) -> Option<Timestamp>,
-    ) -> Vec<(StatefulSetId, Timestamp)> {
+    ) -> Vec<(ReservationId, Timestamp)> {
         let unlisted = self.feedback.unlisted.list_persistent();
-        let is_due = |id: &StatefulSetId, row: &ReservationRow| {
+        let is_due = |id: &ReservationId, row: &ReservationRow| {
             let waits = (row.waiting.is_some() || unlisted.contains_key(id))
                 && row.source == Source::Kubernetes;
             if waits {
@@ -245,7 +245,7 @@ mod tests {
     #[tokio::test]
     async fn a_refusal_is_repeated_until_the_object_is_accepted() {
         let mut leader = elected(&InMemory::new());
-        let key = Key::stateful_set(&StatefulSetId {
+        let key = Key::stateful_set(&ReservationId {
             namespace: "db".into(),
             name: "pg".into(),
         });
@@ -268,7 +268,7 @@ mod tests {
     async fn thousands_that_are_due_at_once_wait_for_room() {
         let (reminders, mut events) = elected(&InMemory::new());
         for number in 0..3_000 {
-            let key = Key::stateful_set(&StatefulSetId {
+            let key = Key::stateful_set(&ReservationId {
                 namespace: "db".into(),
                 name: format!("{number}").into(),
             });

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use holdfast_statemachine::{Name, Revision};
 use parking_lot::Mutex;
 
@@ -19,7 +19,7 @@ pub struct Unlisted(Mutex<BTreeMap<Name, Comparison>>);
 struct Comparison {
     /// The ledger's revision at the comparison.
     revision: Revision,
-    sets: BTreeMap<StatefulSetId, MissingReason>,
+    sets: BTreeMap<ReservationId, MissingReason>,
 }
 
 /// Why a StatefulSet's addresses are missing from a pool's status.
@@ -33,7 +33,7 @@ pub struct MissingReason {
 /// A StatefulSet whose missing addresses have changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    pub id: StatefulSetId,
+    pub id: ReservationId,
     /// The persistent reason before the comparison.
     pub before: Option<String>,
     /// The persistent reason now.
@@ -58,7 +58,7 @@ impl Unlisted {
         &self,
         pool: &Name,
         revision: Revision,
-        sets: BTreeMap<StatefulSetId, MissingReason>,
+        sets: BTreeMap<ReservationId, MissingReason>,
     ) -> Vec<Change> {
         let mut pools = self.0.lock();
         let compared = pools.entry(pool.clone()).or_default();
@@ -68,7 +68,7 @@ impl Unlisted {
             lack.filter(|lack| lack.is_persistent)
                 .map(|lack| lack.why.clone())
         };
-        let all: BTreeSet<&StatefulSetId> = before.keys().chain(compared.sets.keys()).collect();
+        let all: BTreeSet<&ReservationId> = before.keys().chain(compared.sets.keys()).collect();
         let changed = all
             .into_iter()
             .map(|id| (id, before.get(id), compared.sets.get(id)));
@@ -86,7 +86,7 @@ impl Unlisted {
     pub fn listing_state(
         &self,
         pool: &Name,
-        id: &StatefulSetId,
+        id: &ReservationId,
         granted_at: Revision,
     ) -> ListingState {
         match self.0.lock().get(pool) {
@@ -100,7 +100,7 @@ impl Unlisted {
     }
 
     /// The StatefulSets whose addresses stay missing until an operator acts, with the reasons.
-    pub fn list_persistent(&self) -> BTreeMap<StatefulSetId, String> {
+    pub fn list_persistent(&self) -> BTreeMap<ReservationId, String> {
         let pools = self.0.lock();
         let lacks = pools
             .values()
@@ -120,7 +120,7 @@ mod tests {
     fn a_grant_after_the_last_comparison_is_not_known_yet() {
         let unlisted = Unlisted::default();
         let pool = Name::from("p");
-        let set = |name: &str| StatefulSetId {
+        let set = |name: &str| ReservationId {
             namespace: "db".into(),
             name: name.into(),
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_k8s_objects::key::Key;
-use holdfast_statemachine::command::{ObjectId, StatefulSetId};
+use holdfast_statemachine::command::{ObjectId, ReservationId};
 use holdfast_statemachine::row::{EgressItemRow, Holder, PodRef, ReservationRow};
 use holdfast_statemachine::{Change, Event, Name, PoolId, PoolKind};
 
@@ -103,18 +103,18 @@ pub fn attached_pod(holder: &Holder) -> Option<Key> {
 pub struct Affected {
     keys: BTreeSet<Key>,
     /// Ordinals whose pools may show another Pod, or the Pod at another address.
-    ordinals: BTreeSet<(StatefulSetId, u32)>,
+    ordinals: BTreeSet<(ReservationId, u32)>,
     /// Addresses that are no longer restricted to their previous owner, or whose cool-down has
     /// ended.
     reopened: BTreeSet<IpAddr>,
     /// Addresses whose attachments have changed. An IPAMClaim's status names its Pod.
     reattached: BTreeSet<IpAddr>,
     /// Ordinals that got an address.
-    granted: BTreeSet<(StatefulSetId, u32)>,
+    granted: BTreeSet<(ReservationId, u32)>,
     /// Pods that got an address for an interface.
     attached: BTreeSet<Key>,
     /// StatefulSets whose Reservations are stale.
-    pub reservations: BTreeSet<StatefulSetId>,
+    pub reservations: BTreeSet<ReservationId>,
     pub reasons: StaleReasons,
 }
 
@@ -356,7 +356,7 @@ mod tests {
         let ip_pool = || pool(PoolKind::IpPool, "p");
         let external = || pool(PoolKind::ExternalIpPool, "e");
         let address = [10, 0, 0, 2].into();
-        let id = StatefulSetId {
+        let id = ReservationId {
             namespace: "db".into(),
             name: "pg".into(),
         };
@@ -464,7 +464,7 @@ mod tests {
 
     #[test]
     fn grants_waits_and_retention_affect_the_reservation() {
-        let id = StatefulSetId {
+        let id = ReservationId {
             namespace: "db".into(),
             name: "pg".into(),
         };

@@ -2,7 +2,7 @@
 
 use holdfast_k8s_status::{claim_status, json_bytes, time_of};
 use holdfast_k8s_translate::{self as translate, Accepted};
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use jiff::Timestamp;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -41,7 +41,7 @@ pub async fn write_claim_status(ledger: &TermLedger, pass: &mut Pass<Option<Valu
         .as_ref()
         .filter(|_| is_as_written)
         .unwrap_or(&live.status);
-    let id = StatefulSetId::for_claim(&key.namespace, &key.name);
+    let id = ReservationId::for_claim(&key.namespace, &key.name);
     let refusal = pass.context.feedback.refusal(&key);
     let is_reconciled = pass
         .context

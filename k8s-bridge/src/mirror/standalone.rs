@@ -13,7 +13,7 @@ use holdfast_k8s_status::{
     pruned_count, put_egress_ready, put_selected_pods, spec_is_not_written, time_of,
 };
 use holdfast_statemachine::Name;
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use jiff::Timestamp;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -82,7 +82,7 @@ impl Standalone {
 
     /// Whether the ledger has yet to allocate the rest of a reservation in this Namespace.
     fn is_granting_in(&self, namespace: &Name) -> bool {
-        let first = StatefulSetId {
+        let first = ReservationId {
             namespace: namespace.clone(),
             name: Name::default(),
         };

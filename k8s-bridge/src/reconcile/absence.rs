@@ -21,7 +21,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::lane::Lane;
 use holdfast_k8s_objects::{Kind, static_pod};
 use holdfast_k8s_translate as translate;
-use holdfast_statemachine::command::{Gone, ObjectId, StatefulSetId, Sweep};
+use holdfast_statemachine::command::{Gone, ObjectId, ReservationId, Sweep};
 use holdfast_statemachine::{Action, Held, Name, Revision, Source};
 use kube::{Api, ResourceExt};
 use tokio::time::sleep;
@@ -282,7 +282,7 @@ impl Reconciler {
     }
 
     /// The ordinals that may lose their addresses with an object that is gone.
-    fn find_ordinals_at_risk(&self, object: &ObjectId) -> Option<(StatefulSetId, Held)> {
+    fn find_ordinals_at_risk(&self, object: &ObjectId) -> Option<(ReservationId, Held)> {
         self.ledger.read(|ledger| match object {
             ObjectId::Reservation(id) => Some((id.clone(), ledger.unbound(id))),
             ObjectId::Pod(namespace, name) => ledger.bound_to(namespace, name),

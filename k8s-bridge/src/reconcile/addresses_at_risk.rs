@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::command::{
-    Extended, OwnerRef, PutPool, ReleaseGrant, ReserveSpec, StatefulSetId,
+    Extended, OwnerRef, PutPool, ReleaseGrant, ReservationId, ReserveSpec,
 };
 use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Change, Event, Held, Ledger, Name};
 
 /// The addresses at risk of each ordinal, by StatefulSet.
-pub type AddressesAtRisk = BTreeMap<StatefulSetId, Held>;
+pub type AddressesAtRisk = BTreeMap<ReservationId, Held>;
 
 /// An ordinal of a StatefulSet.
-type Ordinal = (StatefulSetId, u32);
+type Ordinal = (ReservationId, u32);
 
 /// The addresses that an action puts at risk. `changes` are those that its entry would make.
 ///
@@ -98,7 +98,7 @@ pub fn addresses_at_risk(ledger: &Ledger, action: &Action, changes: &[Change]) -
 }
 
 /// Whether a Pod can use an address of a reservation before the ledger knows the Pod.
-pub fn may_have_unobserved_pods(id: &StatefulSetId) -> bool {
+pub fn may_have_unobserved_pods(id: &ReservationId) -> bool {
     match id.owner() {
         ReservationOwner::StatefulSet(_) => true,
         // A Pod gets its address on a network only after it is bound there. That of a claim has
@@ -136,7 +136,7 @@ fn find_partly_previewed(
     ledger: &Ledger,
     action: &Action,
     changes: &[Change],
-) -> Vec<StatefulSetId> {
+) -> Vec<ReservationId> {
     let is_another = |put: &PutPool| {
         ledger
             .tables()
@@ -160,8 +160,8 @@ fn find_partly_previewed(
         };
 
     // The ledger looks at every reservation that names the pool, which counts against the bound.
-    let naming: Vec<StatefulSetId> = ledger.naming(pool).cloned().collect();
-    let replicas = |id: &StatefulSetId| {
+    let naming: Vec<ReservationId> = ledger.naming(pool).cloned().collect();
+    let replicas = |id: &ReservationId| {
         ledger
             .tables()
             .reservations()
@@ -190,7 +190,7 @@ fn find_partly_previewed_reservation<'a>(
     ledger: &Ledger,
     action: &'a Action,
     changes: &[Change],
-) -> Option<&'a StatefulSetId> {
+) -> Option<&'a ReservationId> {
     let id = match action {
         Action::ReleaseReservation(release) => &release.id,
         Action::Reserve(reserve) => {
@@ -293,8 +293,8 @@ mod tests {
         })
     }
 
-    fn id() -> StatefulSetId {
-        StatefulSetId {
+    fn id() -> ReservationId {
+        ReservationId {
             namespace: "db".into(),
             name: "pg".into(),
         }
@@ -355,7 +355,7 @@ mod tests {
         let ordinals = at_risk
             .into_iter()
             .flat_map(|(id, held)| held.into_iter().map(move |held| (id.clone(), held)));
-        let line = |(id, (ordinal, held)): (StatefulSetId, (u32, BTreeMap<_, Name>))| {
+        let line = |(id, (ordinal, held)): (ReservationId, (u32, BTreeMap<_, Name>))| {
             let held: Vec<String> = held
                 .iter()
                 .map(|(address, pool)| format!("{address} of {pool}"))
@@ -501,7 +501,7 @@ mod tests {
     /// after the other.
     #[test]
     fn reservations_of_a_replaced_pool_are_at_risk() {
-        let set = |name: &str| StatefulSetId {
+        let set = |name: &str| ReservationId {
             namespace: "db".into(),
             name: name.into(),
         };

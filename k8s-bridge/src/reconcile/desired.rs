@@ -10,7 +10,7 @@ use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Node, Object};
 use holdfast_k8s_status::keep_requested_ips;
 use holdfast_k8s_translate::{self as translate, Accepted};
-use holdfast_statemachine::command::{Grant, LosePod, ObjectId, Owner, StatefulSetId};
+use holdfast_statemachine::command::{Grant, LosePod, ObjectId, Owner, ReservationId};
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::{Action, Name, Source};
 use jiff::Timestamp;
@@ -63,7 +63,7 @@ impl Desired {
 const YIELD_EVERY: usize = 256;
 
 /// The ordinal to which an action binds a Pod.
-fn find_bound_ordinal(action: &Action) -> Option<&(StatefulSetId, u32)> {
+fn find_bound_ordinal(action: &Action) -> Option<&(ReservationId, u32)> {
     match action {
         Action::Grant(Grant {
             owner: Owner::Pod(pod),

@@ -9,7 +9,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_translate::annotations::FLOATING_POOLS;
 use holdfast_k8s_translate::{Accepted, ObjectLookup, floating, pod_is_gone, translate};
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Family, Ledger, Name, Waiting};
@@ -170,7 +170,7 @@ impl Reconciler {
 
     /// Whether the ledger's rule will make a Pod wait for its reservation, once the ledger has the
     /// StatefulSet's present spec.
-    fn will_be_reserved(&self, float: &Float, id: &StatefulSetId, ordinal: u32) -> bool {
+    fn will_be_reserved(&self, float: &Float, id: &ReservationId, ordinal: u32) -> bool {
         let object = self.objects.object(&Key::stateful_set(id));
         let Some(object @ Object::StatefulSet(set)) = &object else {
             return true;

@@ -9,17 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_k8s_objects::key::Key;
 use holdfast_statemachine::Name;
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::addresses_at_risk::AddressesAtRisk;
 
 /// An ordinal of a StatefulSet.
-pub type Ordinal = (StatefulSetId, u32);
+pub type Ordinal = (ReservationId, u32);
 
 /// The error of each StatefulSet whose Pod lookup failed.
-pub type LookupErrors = BTreeMap<StatefulSetId, String>;
+pub type LookupErrors = BTreeMap<ReservationId, String>;
 
 /// The Pod lookups of one leader session.
 #[derive(Debug, Default)]
@@ -226,8 +226,8 @@ mod tests {
 
     use super::*;
 
-    fn set(namespace: &str) -> StatefulSetId {
-        StatefulSetId {
+    fn set(namespace: &str) -> ReservationId {
+        ReservationId {
             namespace: namespace.into(),
             name: "pg".into(),
         }

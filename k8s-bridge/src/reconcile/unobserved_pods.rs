@@ -13,7 +13,7 @@ use futures::{StreamExt, stream};
 use holdfast_k8s_client::{FailedRequest, Live, Pods, Watched, list_all, with_timeout};
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_translate as translate;
-use holdfast_statemachine::command::{Owner, StatefulSetId};
+use holdfast_statemachine::command::{Owner, ReservationId};
 use holdfast_statemachine::{Action, Held, Name};
 use kube::Api;
 use tracing::{info, warn};
@@ -34,7 +34,7 @@ const ENTRY_MAX: usize = 256;
 const WATCH_LAG_MAX: Duration = Duration::from_secs(5);
 
 struct FoundPod {
-    id: StatefulSetId,
+    id: ReservationId,
     key: Key,
     /// The action that binds it.
     bind: Action,
@@ -156,7 +156,7 @@ impl Reconciler {
         at_risk: &AddressesAtRisk,
         unknown: &mut LookupErrors,
     ) -> Vec<FoundPod> {
-        let of_set = |(id, held): (&StatefulSetId, &Held)| {
+        let of_set = |(id, held): (&ReservationId, &Held)| {
             let id = id.clone();
             held.clone()
                 .into_iter()
@@ -178,10 +178,10 @@ impl Reconciler {
 
     async fn find_ordinal_pod(
         &self,
-        id: StatefulSetId,
+        id: ReservationId,
         ordinal: u32,
         held: BTreeMap<IpAddr, Name>,
-    ) -> Result<Option<FoundPod>, (StatefulSetId, FailedRequest)> {
+    ) -> Result<Option<FoundPod>, (ReservationId, FailedRequest)> {
         let key = Key::pod(&id.namespace, &id.pod_name(ordinal));
         match with_timeout(self.objects.fetch(&key)).await {
             Ok(pod) => Ok(pod
@@ -201,7 +201,7 @@ impl Reconciler {
         let found = list_all(&pods, |pod| {
             let key = pod.key();
             let (set, ordinal) = translate::split_pod_name(&key.name)?;
-            let (id, held) = at_risk.get_key_value(&StatefulSetId {
+            let (id, held) = at_risk.get_key_value(&ReservationId {
                 namespace: namespace.clone(),
                 name: set.into(),
             })?;
@@ -217,7 +217,7 @@ impl Reconciler {
         &self,
         pod: &Live,
         key: Key,
-        (id, ordinal): (&StatefulSetId, u32),
+        (id, ordinal): (&ReservationId, u32),
         held: &BTreeMap<IpAddr, Name>,
     ) -> Option<FoundPod> {
         let object = pod.object.as_ref().ok()?;

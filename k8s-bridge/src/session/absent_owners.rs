@@ -12,7 +12,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{CiliumPolicy, Kind};
 use holdfast_statemachine::address_user::UserKind;
 use holdfast_statemachine::command::{
-    ReleaseReservation, Reserve, ReserveSpec, Retention, StatefulSetId,
+    ReleaseReservation, ReservationId, Reserve, ReserveSpec, Retention,
 };
 use holdfast_statemachine::owner_kind::{EgressOwner, POLICY_PREFIX, ReservationOwner};
 use holdfast_statemachine::row::{EgressItemRow, GrantRow, Holder};
@@ -235,7 +235,7 @@ impl AbsentOwners<'_> {
     }
 
     /// The current addresses of a reservation, except those of ordinals whose Pods still exist.
-    fn list_for_reservation(&self, id: &StatefulSetId) -> Vec<SetAside> {
+    fn list_for_reservation(&self, id: &ReservationId) -> Vec<SetAside> {
         let tables = self.ledger.tables();
         let retention = match (id.owner(), tables.reservations()[id].when_deleted) {
             (

@@ -14,7 +14,7 @@ use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{ListedAddress, ListedPod, left_out, listed_items};
 use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy, Mode};
-use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, StatefulSetId};
+use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, ReservationId};
 use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::row::{GrantRow, Holder, PoolId, PoolKind};
 use holdfast_statemachine::{Action, Name, Range, Source, address, pool_spec};
@@ -48,7 +48,7 @@ enum EntryError {
     #[error("{0}")]
     Malformed(String),
     #[error("StatefulSet {0} does not exist")]
-    NoStatefulSet(StatefulSetId),
+    NoStatefulSet(ReservationId),
     #[error("Pod {0}/{1} does not exist")]
     NoPod(Name, Name),
     #[error("the entry has no owner")]
@@ -226,7 +226,7 @@ impl Claims<'_> {
             .and_then(|pod| self.find_running_pod(pod));
 
         if let Some(set) = &owner.stateful_set {
-            let id = StatefulSetId {
+            let id = ReservationId {
                 namespace: set.namespace.clone(),
                 name: set.name.clone(),
             };
@@ -309,7 +309,7 @@ impl Claims<'_> {
     }
 
     /// Whether a StatefulSet wants an address of this pool for an ordinal.
-    fn is_ordinal_requested(&self, id: &StatefulSetId, ordinal: u32, pool: &Name) -> bool {
+    fn is_ordinal_requested(&self, id: &ReservationId, ordinal: u32, pool: &Name) -> bool {
         let spec = || {
             let live = self.cache.get(&Key::stateful_set(id))?;
             let namespace = self.cache.namespace(&id.namespace);
@@ -370,12 +370,12 @@ impl Claims<'_> {
 }
 
 /// Parses `IPAMClaim NAMESPACE/NAME`, an owner in a pool's status.
-fn parse_claim_owner(owner: &str) -> Option<StatefulSetId> {
+fn parse_claim_owner(owner: &str) -> Option<ReservationId> {
     let (namespace, name) = owner
         .strip_prefix(Kind::IpamClaim.name())?
         .strip_prefix(' ')?
         .split_once('/')?;
-    Some(StatefulSetId::for_claim(namespace, name))
+    Some(ReservationId::for_claim(namespace, name))
 }
 
 fn listed_pod(namespace: &Name, name: &Name) -> ListedPod {

@@ -12,7 +12,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate::{ObjectLookup, annotations, floating, pod_is_gone};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use holdfast_statemachine::floating::{Float, LABEL};
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Adopt, Ledger, Name, PoolId, PoolKind, Range, address};
@@ -64,7 +64,7 @@ impl FloatingImport<'_> {
     }
 
     fn list_claims(&self, reservation: &DynamicObject) -> Vec<AdoptItem> {
-        let set = StatefulSetId {
+        let set = ReservationId {
             namespace: reservation.namespace().unwrap_or_default().into(),
             name: reservation.name_any().into(),
         };
@@ -88,7 +88,7 @@ impl FloatingImport<'_> {
 
     fn find_claimant(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
         address: IpAddr,
     ) -> Option<AdoptedBy> {

@@ -9,7 +9,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_status::is_claim_unallocated;
 use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
-use holdfast_statemachine::command::{ReleaseReservation, StatefulSetId};
+use holdfast_statemachine::command::{ReleaseReservation, ReservationId};
 use holdfast_statemachine::{Action, Name, PoolId, address};
 
 use super::claims::Claims;
@@ -60,7 +60,7 @@ impl Claims<'_> {
         &self,
         pool: &PoolId,
         address: IpAddr,
-        id: StatefulSetId,
+        id: ReservationId,
     ) -> Option<AdoptItem> {
         let uid = match self.cache.get(&Key::stateful_set(&id)) {
             Some(live) => {
@@ -88,7 +88,7 @@ impl Claims<'_> {
     /// backup. Their specs would replace the IPs of the present claims when the adoption ends.
     pub fn release_outdated_ipam_claims(&self) -> Vec<Action> {
         let release = |(key, live): (Key, Arc<Live>)| {
-            let id = StatefulSetId::for_claim(&key.namespace, &key.name);
+            let id = ReservationId::for_claim(&key.namespace, &key.name);
             let uid = self.ledger.recorded_uid(&key.object()?)?;
             let held = self.ledger.read(|ledger| ledger.claim_addresses(&id));
             let has_other_address = !is_claim_unallocated(&live.status)

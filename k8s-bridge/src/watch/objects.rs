@@ -9,7 +9,7 @@ use holdfast_k8s_client::{
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Network, Object};
 use holdfast_k8s_translate::ObjectLookup;
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use kube::{Api, Client, Resource};
 use tokio::sync::Notify;
 
@@ -22,7 +22,7 @@ pub struct Objects {
     pub cache: Cache,
     networks_wanted: Notify,
     claims_wanted: Notify,
-    is_reserved: Box<dyn Fn(&StatefulSetId) -> bool + Send + Sync>,
+    is_reserved: Box<dyn Fn(&ReservationId) -> bool + Send + Sync>,
 }
 
 impl ObjectLookup for Objects {
@@ -38,7 +38,7 @@ impl ObjectLookup for Objects {
         self.cache.find_networks(is_wanted)
     }
 
-    fn is_reserved(&self, id: &StatefulSetId) -> bool {
+    fn is_reserved(&self, id: &ReservationId) -> bool {
         (self.is_reserved)(id)
     }
 }
@@ -57,7 +57,7 @@ impl Objects {
     /// Lets translations look up whether the ledger has a reservation.
     pub fn with_reservations(
         self,
-        is_reserved: impl Fn(&StatefulSetId) -> bool + Send + Sync + 'static,
+        is_reserved: impl Fn(&ReservationId) -> bool + Send + Sync + 'static,
     ) -> Objects {
         Objects {
             is_reserved: Box::new(is_reserved),

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_k8s_objects::reasons::{ConditionReason, ConditionType};
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use holdfast_statemachine::{Ledger, Name, Waiting};
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ pub fn is_claim_unallocated(status: &Value) -> bool {
 /// A claim that waits keeps its `ips`, because they are what it waits for.
 pub fn claim_status(
     ledger: &Ledger,
-    (id, uid): (&StatefulSetId, &Name),
+    (id, uid): (&ReservationId, &Name),
     refusal: Option<&Refusal>,
     (live, generation): (&Value, Option<i64>),
     now: &str,

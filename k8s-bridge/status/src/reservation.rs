@@ -7,7 +7,7 @@ use std::fmt::Write;
 use std::net::IpAddr;
 
 use holdfast_k8s_objects::reasons::{ConditionReason, ConditionType};
-use holdfast_statemachine::command::{ReserveSpec, StatefulSetId};
+use holdfast_statemachine::command::{ReservationId, ReserveSpec};
 use holdfast_statemachine::ledger::{Block, Holding, blocks};
 use holdfast_statemachine::row::{OrdinalRow, ReservationRow};
 use holdfast_statemachine::{Ledger, Millis, Name, Range, Revision, Waiting, address};
@@ -109,7 +109,7 @@ pub struct Times {
 /// StatefulSet, because it never accepted it.
 pub fn reservation_status(
     ledger: &Ledger,
-    id: &StatefulSetId,
+    id: &ReservationId,
     row: Option<&ReservationRow>,
     cluster: &str,
     times: Times,
@@ -188,7 +188,7 @@ pub fn reservation_status(
 
 impl ReservationStatus {
     /// Lists the current and the previous addresses of all of a StatefulSet's reservations.
-    pub fn put_ips(&mut self, ledger: &Ledger, ids: &[StatefulSetId]) {
+    pub fn put_ips(&mut self, ledger: &Ledger, ids: &[ReservationId]) {
         let holdings = ids.iter().flat_map(|id| ledger.holdings(id));
         let mut addresses: Vec<IpAddr> = holdings.map(|it| it.address).collect();
         addresses.sort_unstable();
@@ -249,7 +249,7 @@ impl ReservationStatus {
     }
 
     /// Adds to the condition `Hosted` which Pods have other floating IPs than the blocks show.
-    pub fn name_previous_floating_ips(&mut self, ledger: &Ledger, id: &StatefulSetId) {
+    pub fn name_previous_floating_ips(&mut self, ledger: &Ledger, id: &ReservationId) {
         let mut conditions = self.conditions.iter_mut();
         let Some(hosted) = conditions.find(|it| it.kind == ConditionType::Hosted) else {
             return;
@@ -357,7 +357,7 @@ impl ReservationStatus {
 
 fn compute_phase(
     ledger: &Ledger,
-    id: &StatefulSetId,
+    id: &ReservationId,
     row: &ReservationRow,
     spec: Option<&ReserveSpec>,
     holdings: &[Holding],
@@ -430,7 +430,7 @@ fn network_name(label: &str) -> String {
     label.replacen(':', "/", 1)
 }
 
-fn to_reserved_block(id: &StatefulSetId, block: &Block) -> ReservedBlock {
+fn to_reserved_block(id: &ReservationId, block: &Block) -> ReservedBlock {
     ReservedBlock {
         addresses: block.range.to_string(),
         pool: block.pool.name.clone(),
@@ -458,7 +458,7 @@ fn summarize_blocks(blocks: &[Block]) -> String {
 /// is freed at once.
 fn find_retained_ordinals(
     ledger: &Ledger,
-    id: &StatefulSetId,
+    id: &ReservationId,
     spec: Option<&ReserveSpec>,
 ) -> Option<RetainedOrdinals> {
     let wanted = spec.map_or(0..0, |spec| {
@@ -508,8 +508,8 @@ mod tests {
     /// 2026-11-30T08:00:00Z.
     const TIME: Millis = 1_796_025_600_000;
 
-    fn id() -> StatefulSetId {
-        StatefulSetId {
+    fn id() -> ReservationId {
+        ReservationId {
             namespace: "db".into(),
             name: "pg".into(),
         }

@@ -5,8 +5,8 @@ use holdfast_k8s_manifests::read_text;
 use holdfast_k8s_objects::text::{to_json, to_yaml};
 use holdfast_k8s_translate as translate;
 use holdfast_statemachine::command::{
-    Kubelet, Labels, ObjectId, PutPool, RangeSpec, ReserveSpec, Retention, Selector, Source,
-    StatefulSetId, Subnet, Tenants,
+    Kubelet, Labels, ObjectId, PutPool, RangeSpec, ReservationId, ReserveSpec, Retention, Selector,
+    Source, Subnet, Tenants,
 };
 use holdfast_statemachine::outcome::PoolRoom;
 use holdfast_statemachine::row::{
@@ -76,8 +76,8 @@ fn pool(kind: PoolKind, name: &str, cidr: &str, usable: (&str, &str)) -> (PoolId
     )
 }
 
-fn set_id() -> StatefulSetId {
-    StatefulSetId {
+fn set_id() -> ReservationId {
+    ReservationId {
         namespace: "db".into(),
         name: "pg".into(),
     }

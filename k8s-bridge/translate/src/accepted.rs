@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use holdfast_k8s_objects::{Kind, Object};
-use holdfast_statemachine::command::{PoolOptions, StatefulSetId, Tenants};
+use holdfast_statemachine::command::{PoolOptions, ReservationId, Tenants};
 use holdfast_statemachine::row::ReservationRow;
 use holdfast_statemachine::{Name, PoolId, PoolKind, Range, Source, Tables};
 
@@ -19,7 +19,7 @@ pub struct Accepted {
     pub(super) fixed: Option<Vec<IpAddr>>,
     pub(super) tenants: Option<Tenants>,
     /// The reservations on networks that a StatefulSet of this name has, whatever its UID.
-    pub(super) networks: Vec<(StatefulSetId, ReservationRow)>,
+    pub(super) networks: Vec<(ReservationId, ReservationRow)>,
     pub(super) exclude: Option<Vec<Range>>,
     pub(super) options: PoolOptions,
 }
@@ -32,7 +32,7 @@ impl Accepted {
 
         match object {
             Object::StatefulSet(_) => {
-                let id = StatefulSetId {
+                let id = ReservationId {
                     namespace: metadata.namespace(),
                     name: metadata.name.clone(),
                 };
@@ -87,7 +87,7 @@ impl Accepted {
                 accepted.tenants = row.map(|row| row.wanted.tenants.clone());
             }
             Object::IpamClaim(_) => {
-                let row = tables.reservations().get(&StatefulSetId::for_claim(
+                let row = tables.reservations().get(&ReservationId::for_claim(
                     &metadata.namespace(),
                     &metadata.name,
                 ));

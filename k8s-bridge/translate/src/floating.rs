@@ -6,7 +6,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Namespace, Object, ObjectMeta, Pod, StatefulSet};
-use holdfast_statemachine::command::{PodOwner, ReserveSpec, StatefulSetId};
+use holdfast_statemachine::command::{PodOwner, ReservationId, ReserveSpec};
 use holdfast_statemachine::floating::{Float, LABEL};
 use holdfast_statemachine::{Family, Name, address, pool_spec};
 
@@ -84,7 +84,7 @@ pub fn translate_pod(
     let namespace = metadata.namespace();
     float.pod.namespace_labels = namespace::labels(&namespace, within);
     float.pod.ordinal = ordinal
-        .map(|(name, ordinal)| (StatefulSetId { namespace, name }.on_network(LABEL), ordinal));
+        .map(|(name, ordinal)| (ReservationId { namespace, name }.on_network(LABEL), ordinal));
 
     let has_other_pools = within
         .iter()
@@ -138,7 +138,7 @@ fn check_one_of_each_family(fixed: &[IpAddr], pod: &ObjectMeta, diagnostics: &mu
 fn select_for_ordinal(
     fixed: &[IpAddr],
     pod: &ObjectMeta,
-    id: &StatefulSetId,
+    id: &ReservationId,
     ordinal: u32,
     lookup: &dyn ObjectLookup,
 ) -> Vec<IpAddr> {

@@ -6,7 +6,7 @@ use holdfast_k8s_objects::launcher::Launcher;
 use holdfast_k8s_objects::network::{DEFAULT_NETWORK, NETWORKS, Selection};
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{IpamClaim, Kind, Namespace, Network, Object, ObjectMeta};
-use holdfast_statemachine::command::{Contiguity, Reserve, ReserveSpec, Retention, StatefulSetId};
+use holdfast_statemachine::command::{Contiguity, ReservationId, Reserve, ReserveSpec, Retention};
 use holdfast_statemachine::{Family, Name, address};
 
 use super::networks::{NetworkIpam, ObjectLookup, find_network, parse_ipam};
@@ -33,8 +33,8 @@ pub fn is_claim_with_addresses(object: &Object) -> bool {
     matches!(object, Object::IpamClaim(claim) if !claim.status.ips.is_empty())
 }
 
-pub(super) fn claim_id(claim: &ObjectMeta) -> StatefulSetId {
-    StatefulSetId::for_claim(&claim.namespace(), &claim.name)
+pub(super) fn claim_id(claim: &ObjectMeta) -> ReservationId {
+    ReservationId::for_claim(&claim.namespace(), &claim.name)
 }
 
 /// `None` unless its network is ours and has opted in. A reservation that the claim already has

@@ -40,7 +40,7 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::command::{
     DeleteEgress, DeleteNode, DeletePool, Extended, Grant, ObjectId, Owner, OwnerRef, PodOwner,
-    ReleaseGrant, ReleaseReservation, ReserveSpec, Selector, StatefulSetId,
+    ReleaseGrant, ReleaseReservation, ReservationId, ReserveSpec, Selector,
 };
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Command, Name, PoolId, PoolKind, Source, Tables};
@@ -306,7 +306,7 @@ pub fn plan<'a>(
 /// Like [`plan`], for a ledger in which the source has declared these reservations. One on a
 /// missing or invalid network stays declared.
 pub fn plan_with_existing_reservations<'a>(
-    reserved: &BTreeSet<StatefulSetId>,
+    reserved: &BTreeSet<ReservationId>,
     objects: impl IntoIterator<Item = &'a Object>,
     source: &Source,
     only_in_term: Option<u64>,
@@ -420,7 +420,7 @@ fn order_pods_after_templates(
     commands: Vec<Command>,
     named: &BTreeMap<usize, Vec<IpAddr>>,
 ) -> Vec<Command> {
-    let specs: BTreeMap<&StatefulSetId, &ReserveSpec> = commands
+    let specs: BTreeMap<&ReservationId, &ReserveSpec> = commands
         .iter()
         .filter_map(|command| match &command.action {
             Action::Reserve(reserve) => Some((&reserve.id, &reserve.spec)),
@@ -467,7 +467,7 @@ pub fn declared(object: &Object) -> Option<(ObjectId, Name)> {
         }),
         Object::Node(_) => ObjectId::Node(name),
         Object::Pod(_) => ObjectId::Pod(metadata.namespace(), name),
-        Object::StatefulSet(_) => ObjectId::Reservation(StatefulSetId {
+        Object::StatefulSet(_) => ObjectId::Reservation(ReservationId {
             namespace: metadata.namespace(),
             name,
         }),

@@ -15,7 +15,7 @@ use holdfast_k8s_objects::network::{
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::spelling::closest_match;
 use holdfast_k8s_objects::{IpPool, Kind, Namespace, Network, Object};
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use holdfast_statemachine::{Family, Mode, Name, Range, address, pool_spec};
 use serde::Deserialize;
 
@@ -39,7 +39,7 @@ pub trait ObjectLookup {
     }
 
     /// Whether the ledger has a declaration of this reservation.
-    fn is_reserved(&self, _: &StatefulSetId) -> bool {
+    fn is_reserved(&self, _: &ReservationId) -> bool {
         false
     }
 }
@@ -82,13 +82,13 @@ impl ObjectLookup for BTreeMap<Key, &Object> {
 /// The objects of manifests, and the reservations that earlier manifests have declared.
 pub(super) struct ManifestLookup<'a> {
     pub objects: BTreeMap<Key, &'a Object>,
-    pub reserved: &'a BTreeSet<StatefulSetId>,
+    pub reserved: &'a BTreeSet<ReservationId>,
 }
 
 impl<'a> ManifestLookup<'a> {
     pub fn new(
         objects: impl IntoIterator<Item = &'a Object>,
-        reserved: &'a BTreeSet<StatefulSetId>,
+        reserved: &'a BTreeSet<ReservationId>,
     ) -> ManifestLookup<'a> {
         let objects = objects.into_iter().map(|object| {
             let reference = object.reference();
@@ -128,7 +128,7 @@ impl ObjectLookup for ManifestLookup<'_> {
         true
     }
 
-    fn is_reserved(&self, id: &StatefulSetId) -> bool {
+    fn is_reserved(&self, id: &ReservationId) -> bool {
         self.reserved.contains(id)
     }
 }
@@ -171,7 +171,7 @@ impl Layout {
     /// Computes the layout. `annotated` are the pools of the pool annotation.
     pub fn from_annotations(
         annotations: &BTreeMap<Name, Name>,
-        set: &StatefulSetId,
+        set: &ReservationId,
         annotated: &[Name],
         lookup: &dyn ObjectLookup,
     ) -> Layout {
@@ -253,7 +253,7 @@ impl Layout {
 
     /// Whether a reservation on a network stays although it is not in this layout, because a
     /// mistake may hide it.
-    pub fn keeps_reservation(&self, id: &StatefulSetId) -> bool {
+    pub fn keeps_reservation(&self, id: &ReservationId) -> bool {
         !id.is_floating()
             && id.network().is_some_and(|label| {
                 self.is_partial || self.undecided.iter().any(|undecided| undecided == label)
@@ -272,7 +272,7 @@ impl Layout {
     /// annotation's reservation.
     fn share_annotated_pools(
         &mut self,
-        set: &StatefulSetId,
+        set: &ReservationId,
         annotated: &[Name],
         lookup: &dyn ObjectLookup,
     ) {
@@ -372,7 +372,7 @@ impl Layout {
 fn choose_label(
     all: &[Selection],
     at: usize,
-    set: &StatefulSetId,
+    set: &ReservationId,
     lookup: &dyn ObjectLookup,
 ) -> String {
     let Selection {

@@ -10,7 +10,7 @@ use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Namespace, Object, Pod};
 use holdfast_statemachine::command::{
-    Grant, Labels, Owner, OwnerRef, PodOwner, ReleaseGrant, StatefulSetId,
+    Grant, Labels, Owner, OwnerRef, PodOwner, ReleaseGrant, ReservationId,
 };
 use holdfast_statemachine::{Action, Family, Millis, Name, PoolKind, address};
 
@@ -121,7 +121,7 @@ pub(super) fn translate_pod(
     let set = owning_stateful_set(metadata)
         .or_else(|| Some(find_ordinal_of_orphan(metadata, lookup)?.0))?;
     let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(namespace, None));
-    let id = StatefulSetId {
+    let id = ReservationId {
         namespace: metadata.namespace(),
         name: set.clone(),
     };
@@ -165,7 +165,7 @@ pub(super) fn translate_pod(
 /// the Pod alone, by a webhook or by hot-plug, the Pod would wait for a reservation for ever.
 fn retain_reserved_networks(
     networks: &mut Vec<ReservedNetwork>,
-    id: &StatefulSetId,
+    id: &ReservationId,
     within: Option<&Namespace>,
     lookup: &dyn ObjectLookup,
 ) {
@@ -193,9 +193,9 @@ pub struct PodRequest {
     /// The labels of its Namespace.
     pub namespace_labels: Labels,
     /// The reservations in which the bridge binds it.
-    pub reservations: Vec<StatefulSetId>,
+    pub reservations: Vec<ReservationId>,
     /// Its StatefulSet, if that lacks one of the Pod's networks, and so may be older than the Pod.
-    pub lacking: Option<StatefulSetId>,
+    pub lacking: Option<ReservationId>,
     /// The IPAMClaims of its interfaces.
     pub claims: Vec<ClaimReference>,
     /// Its VM, if it runs one.
@@ -225,7 +225,7 @@ pub fn pod_request(
     if let Some((set, number)) =
         find_ordinal(metadata).or_else(|| find_ordinal_of_orphan(metadata, lookup))
     {
-        let id = StatefulSetId {
+        let id = ReservationId {
             namespace: metadata.namespace(),
             name: set,
         };
@@ -274,7 +274,7 @@ pub fn pod_request(
 /// Builds the grant that binds a Pod to its ordinal, with the addresses that it reports: R25.8.
 fn build_binding(
     pod: &Pod,
-    ordinal: (StatefulSetId, u32),
+    ordinal: (ReservationId, u32),
     interface: Option<Name>,
     pools: Vec<Name>,
 ) -> Action {
@@ -325,7 +325,7 @@ fn build_binding(
 pub fn member(
     object: &Object,
     namespace: Option<&Namespace>,
-    ordinal: (StatefulSetId, u32),
+    ordinal: (ReservationId, u32),
     held: &BTreeMap<IpAddr, Name>,
     is_rolled_out: bool,
 ) -> Option<Action> {

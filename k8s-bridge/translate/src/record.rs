@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use holdfast_k8s_objects::{Object, ObjectMeta};
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use holdfast_statemachine::row::{Holder, PodRef};
 use holdfast_statemachine::set_aside::SetAside;
 use holdfast_statemachine::{Family, Name, PoolId, PoolKind, Source, address};
@@ -65,16 +65,16 @@ impl Slot {
         let namespace = metadata.namespace();
 
         let id = match (object, self.ordinal) {
-            (Object::StatefulSet(_), Some(_)) => StatefulSetId {
+            (Object::StatefulSet(_), Some(_)) => ReservationId {
                 namespace,
                 name: metadata.name.clone(),
             },
             (Object::IpamClaim(_), Some(0)) if self.network.is_none() => {
-                StatefulSetId::for_claim(&namespace, &metadata.name)
+                ReservationId::for_claim(&namespace, &metadata.name)
             }
             (Object::Pod(_), Some(ordinal)) => {
                 let (set, _) = split_pod_name(&metadata.name).filter(|(_, own)| *own == ordinal)?;
-                StatefulSetId {
+                ReservationId {
                     namespace,
                     name: set.into(),
                 }

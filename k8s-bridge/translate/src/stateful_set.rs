@@ -6,7 +6,7 @@ use holdfast_k8s_objects::network::selects_networks;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Namespace, Object, ObjectMeta, StatefulSet};
 use holdfast_statemachine::command::{
-    Contiguity, Labels, ReleaseReservation, Reserve, ReserveSpec, Retention, StatefulSetId,
+    Contiguity, Labels, ReleaseReservation, ReservationId, Reserve, ReserveSpec, Retention,
 };
 use holdfast_statemachine::floating::LABEL;
 use holdfast_statemachine::{Action, Name};
@@ -74,7 +74,7 @@ pub(super) fn translate_stateful_set(
         &duration::format(duration::LONGEST),
     );
 
-    let reserve = |id: StatefulSetId, (pools, fixed): PoolsAndAddresses| Reserve {
+    let reserve = |id: ReservationId, (pools, fixed): PoolsAndAddresses| Reserve {
         id,
         uid: uid(Kind::StatefulSet, metadata),
         spec: ReserveSpec {
@@ -164,8 +164,8 @@ pub fn needs_namespace(set: &StatefulSet) -> bool {
             .contains_key(annotations::POOLS)
 }
 
-pub(super) fn stateful_set_id(set: &ObjectMeta) -> StatefulSetId {
-    StatefulSetId {
+pub(super) fn stateful_set_id(set: &ObjectMeta) -> ReservationId {
+    ReservationId {
         namespace: set.namespace(),
         name: set.name.clone(),
     }
@@ -226,12 +226,12 @@ pub fn served_networks(
 /// Splits the pools and fixed addresses between the StatefulSet's own reservation and those on
 /// networks.
 fn split_by_network(
-    id: &StatefulSetId,
+    id: &ReservationId,
     layout: &Layout,
     fixed: &[IpAddr],
     accepted: &Accepted,
     lookup: &dyn ObjectLookup,
-) -> (PoolsAndAddresses, Vec<(StatefulSetId, PoolsAndAddresses)>) {
+) -> (PoolsAndAddresses, Vec<(ReservationId, PoolsAndAddresses)>) {
     let owners = layout.find_owning_networks(fixed, lookup);
     let draws = |owner: Option<usize>, pools: &[Name]| -> PoolsAndAddresses {
         (

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use holdfast_api::v1;
 use holdfast_statemachine::address::{self, BadAddress};
-use holdfast_statemachine::command::{ObjectId, StatefulSetId};
+use holdfast_statemachine::command::{ObjectId, ReservationId};
 use holdfast_statemachine::row::{EgressRow, Holder};
 use holdfast_statemachine::session::{Life, Liveness};
 use holdfast_statemachine::{Ledger, Mode, Name, PoolId, PoolKind, Store};
@@ -106,7 +106,7 @@ impl ExplainQuery {
             if self.matches_kind("IPAMClaim") {
                 found.extend(explain_reservation(
                     ledger,
-                    &StatefulSetId::for_claim(&id.namespace, &id.name),
+                    &ReservationId::for_claim(&id.namespace, &id.name),
                 ));
             }
             if self.matches_kind("Pod") {
@@ -169,8 +169,8 @@ impl ExplainQuery {
 
     /// `NAMESPACE/NAME` names one object. `NAME` alone is looked up in `default` and in every
     /// namespace that has a reservation or a Pod with an address.
-    fn candidate_ids(&self, ledger: &Ledger) -> Vec<StatefulSetId> {
-        let id = |namespace: &str, name: &str| StatefulSetId {
+    fn candidate_ids(&self, ledger: &Ledger) -> Vec<ReservationId> {
+        let id = |namespace: &str, name: &str| ReservationId {
             namespace: namespace.into(),
             name: name.into(),
         };
@@ -197,7 +197,7 @@ fn explain_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
     let shown = views::encode_pool(ledger, id)?;
 
     let tables = ledger.tables();
-    let waits_for_it = |set: &&StatefulSetId| {
+    let waits_for_it = |set: &&ReservationId| {
         tables
             .reservations()
             .get(*set)
@@ -206,7 +206,7 @@ fn explain_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
     let sets = ledger
         .naming(id)
         .filter(waits_for_it)
-        .map(StatefulSetId::describe_owner);
+        .map(ReservationId::describe_owner);
     let egresses = ledger.list_waiting_egresses(id).into_iter();
     let mut waiters: Vec<String> = sets
         .chain(egresses.map(|name| format!("Egress {name}")))
@@ -297,7 +297,7 @@ fn list_retired_holders(ledger: &Ledger, id: &PoolId, total: u64) -> (Vec<String
     )
 }
 
-fn explain_reservation(ledger: &Ledger, id: &StatefulSetId) -> Option<v1::Explanation> {
+fn explain_reservation(ledger: &Ledger, id: &ReservationId) -> Option<v1::Explanation> {
     let row = ledger.tables().reservations().get(id)?;
     let shown = views::encode_reservation(ledger, id, row);
     let named = shown.pools.iter().map(|name| PoolId {
@@ -341,7 +341,7 @@ fn explain_claim_user(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<
     let claims = ledger
         .tables()
         .reservations()
-        .range(StatefulSetId::for_claim(namespace, "")..)
+        .range(ReservationId::for_claim(namespace, "")..)
         .map(|(id, _)| id);
     let claims = claims.take_while(|id| id.namespace == *namespace && id.claim_name().is_some());
     let is_used = |address: &IpAddr| {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use holdfast_api::v1;
 use holdfast_k8s_translate::duration;
-use holdfast_statemachine::command::{PutPool, RangeSpec, StatefulSetId};
+use holdfast_statemachine::command::{PutPool, RangeSpec, ReservationId};
 use holdfast_statemachine::floating::FloatingIp;
 use holdfast_statemachine::outcome::Ineligible;
 use holdfast_statemachine::row::{
@@ -262,7 +262,7 @@ fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> Str
         );
     }
 
-    let keeps = |id: &&StatefulSetId| {
+    let keeps = |id: &&ReservationId| {
         ledger
             .headroom(id)
             .iter()

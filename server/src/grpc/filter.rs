@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::Conflict;
-use holdfast_statemachine::command::{ObjectId, StatefulSetId};
+use holdfast_statemachine::command::{ObjectId, ReservationId};
 use holdfast_statemachine::row::{Holder, PodRef};
 use holdfast_statemachine::{Event, Name, PoolId};
 
@@ -96,7 +96,7 @@ fn pool_of(event: &Event) -> Option<&PoolId> {
     }
 }
 
-fn reservation_of(event: &Event) -> Option<&StatefulSetId> {
+fn reservation_of(event: &Event) -> Option<&ReservationId> {
     match event {
         Event::Bound { id, .. }
         | Event::Unbound { id, .. }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use holdfast_api::v1;
 use holdfast_bridge::pods::{FloatingCause, FloatingState};
 use holdfast_k8s_objects::key::Key;
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use holdfast_statemachine::floating::{FloatingIp, FloatingRow, Obstacle};
 use holdfast_statemachine::ledger::Holding;
 use holdfast_statemachine::owner_kind::ReservationOwner;
@@ -111,7 +111,7 @@ impl Scope {
                 || self.set == find_stateful_set(ledger, &pod.namespace, &pod.name))
     }
 
-    fn has_reservation(&self, id: &StatefulSetId, row: &ReservationRow) -> bool {
+    fn has_reservation(&self, id: &ReservationId, row: &ReservationRow) -> bool {
         // Of a reservation's own rows, only those of its waiting Pods have a Node.
         id.is_floating()
             && allows(self.namespace.as_ref(), &id.namespace)
@@ -119,7 +119,7 @@ impl Scope {
             && (self.node.is_none() || row.waiting.is_some())
     }
 
-    fn list_holdings(&self, ledger: &Ledger, id: &StatefulSetId) -> Vec<Holding> {
+    fn list_holdings(&self, ledger: &Ledger, id: &ReservationId) -> Vec<Holding> {
         let Some(pod) = &self.pod else {
             return ledger.holdings(id);
         };
@@ -269,7 +269,7 @@ fn add_assigned_rows(rows: &mut BTreeMap<RowKey, Row>, ledger: &Ledger, node: &N
 fn add_reserved_rows(
     rows: &mut BTreeMap<RowKey, Row>,
     ledger: &Ledger,
-    id: &StatefulSetId,
+    id: &ReservationId,
     scope: &Scope,
 ) {
     let set = name_stateful_set(id);
@@ -354,7 +354,7 @@ fn find_stateful_set(ledger: &Ledger, namespace: &Name, pod: &Name) -> Option<Na
     Some(name_stateful_set(&id))
 }
 
-fn name_stateful_set(id: &StatefulSetId) -> Name {
+fn name_stateful_set(id: &ReservationId) -> Name {
     match id.owner() {
         ReservationOwner::StatefulSet(name)
         | ReservationOwner::Network { set: name, .. }
@@ -403,8 +403,8 @@ mod tests {
     use crate::grpc::tests::mock_replica::MockReplica;
     use crate::grpc::tests::{external_pool, node, reserve};
 
-    fn build_set_id(name: &str) -> StatefulSetId {
-        StatefulSetId {
+    fn build_set_id(name: &str) -> ReservationId {
+        ReservationId {
             namespace: "default".into(),
             name: format!("{name}@floating_ip").into(),
         }

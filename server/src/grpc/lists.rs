@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use holdfast_api::v1;
 use holdfast_statemachine::attachment::AttachmentId;
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use holdfast_statemachine::row::SetAsideReason;
 use holdfast_statemachine::row::{EgressItemRow, EgressRow, GrantRow, Holder};
 use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind};
@@ -117,7 +117,7 @@ pub fn list_reservations(
     namespace: &str,
     name: &str,
 ) -> Result<Page<v1::Reservation>, Invalid> {
-    let id = |namespace: &str, name: &str| StatefulSetId {
+    let id = |namespace: &str, name: &str| ReservationId {
         namespace: namespace.into(),
         name: name.into(),
     };
@@ -125,7 +125,7 @@ pub fn list_reservations(
         return get_reservation_with_ordinals(ledger, part, &id(namespace, name));
     }
     let after = split_page_token(part)?.map(|(namespace, name)| id(namespace, name));
-    let least = non_empty_name(namespace).map(|namespace| StatefulSetId {
+    let least = non_empty_name(namespace).map(|namespace| ReservationId {
         namespace,
         name: Name::default(),
     });
@@ -149,7 +149,7 @@ pub fn list_reservations(
 fn get_reservation_with_ordinals(
     ledger: &Ledger,
     part: &PageRequest,
-    id: &StatefulSetId,
+    id: &ReservationId,
 ) -> Result<Page<v1::Reservation>, Invalid> {
     let Some(row) = ledger.tables().reservations().get(id) else {
         return Ok(Page::default());

@@ -8,7 +8,7 @@ use holdfast_api::sandbox::container_id;
 use holdfast_api::v1;
 use holdfast_k8s_status::{egress_annotations, pool_annotations};
 use holdfast_statemachine::attachment::{AttachmentId, AttachmentRow};
-use holdfast_statemachine::command::{Retention, StatefulSetId};
+use holdfast_statemachine::command::{ReservationId, Retention};
 use holdfast_statemachine::ledger::{Block, Holding, blocks};
 use holdfast_statemachine::row::{
     CoolingRow, EgressItemRow, EgressRow, GrantRow, Holder, NodeRow, OrdinalRow, Pending, PodRef,
@@ -136,7 +136,7 @@ fn pool_wait(ledger: &Ledger, id: &PoolId, row: &PoolRow) -> Option<v1::Wait> {
 
 pub fn reservation_wait(
     ledger: &Ledger,
-    id: &StatefulSetId,
+    id: &ReservationId,
     row: &ReservationRow,
 ) -> Option<v1::Wait> {
     let (since, recorded) = row.waiting.as_ref()?;
@@ -218,7 +218,7 @@ pub fn pod_name(pod: &PodRef) -> String {
 /// A reservation without its ordinals.
 pub fn encode_reservation(
     ledger: &Ledger,
-    id: &StatefulSetId,
+    id: &ReservationId,
     row: &ReservationRow,
 ) -> v1::Reservation {
     let holdings = ledger.holdings(id);
@@ -256,7 +256,7 @@ pub fn encode_reservation(
 /// expires.
 fn count_retained_ordinals(
     ledger: &Ledger,
-    id: &StatefulSetId,
+    id: &ReservationId,
     row: &ReservationRow,
 ) -> (u32, Option<String>) {
     let wanted = wanted_ordinals(row);
@@ -277,7 +277,7 @@ fn count_retained_ordinals(
 /// row, and the wanted ones if their addresses are still to be allocated.
 fn count_pending_ordinals(
     ledger: &Ledger,
-    id: &StatefulSetId,
+    id: &ReservationId,
     row: &ReservationRow,
     pending: Pending,
     holdings: &[Holding],
@@ -322,7 +322,7 @@ fn encode_block(block: &Block) -> v1::Block {
 
 fn ordinal_rows<'a>(
     ledger: &'a Ledger,
-    id: &StatefulSetId,
+    id: &ReservationId,
     after: Option<u32>,
 ) -> impl Iterator<Item = (u32, OrdinalRow)> + use<'a> {
     let first = match after {
@@ -383,7 +383,7 @@ pub fn describe_retention_period(ledger: &Ledger, holder: &Holder) -> Option<Str
 /// Counts the remaining unwanted ordinals, by how long they retain their addresses.
 pub fn count_by_retention(
     ledger: &Ledger,
-    id: &StatefulSetId,
+    id: &ReservationId,
     row: &ReservationRow,
 ) -> BTreeMap<String, u32> {
     let wanted = wanted_ordinals(row);
@@ -398,7 +398,7 @@ pub fn count_by_retention(
 /// Lists up to `limit` ordinals after `after` that are wanted, hold an address or have a Pod.
 pub fn encode_ordinals(
     ledger: &Ledger,
-    (id, row): (&StatefulSetId, &ReservationRow),
+    (id, row): (&ReservationId, &ReservationRow),
     after: Option<u32>,
     limit: usize,
 ) -> Vec<v1::Ordinal> {

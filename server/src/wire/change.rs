@@ -8,7 +8,7 @@ use holdfast_statemachine::address_user::AddressUser;
 use holdfast_statemachine::adopt::Conflict;
 use holdfast_statemachine::attachment::AttachmentId;
 use holdfast_statemachine::change::MoveReason;
-use holdfast_statemachine::command::{ObjectId, StatefulSetId};
+use holdfast_statemachine::command::{ObjectId, ReservationId};
 use holdfast_statemachine::floating::FloatingPlacement;
 use holdfast_statemachine::row::{Holder, PodRef};
 use holdfast_statemachine::session::{Liveness, Session};
@@ -121,7 +121,7 @@ fn set_floating_ip(it: &mut v1::Change, placement: &FloatingPlacement) -> String
 
 fn fill_ordinal_event(
     it: &mut v1::Change,
-    (id, ordinal): (&StatefulSetId, u32),
+    (id, ordinal): (&ReservationId, u32),
     pod: &PodRef,
     event: &'static str,
 ) -> &'static str {
@@ -656,7 +656,7 @@ fn format_object(object: &ObjectId, item: Option<u32>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_statemachine::command::StatefulSetId;
+    use holdfast_statemachine::command::ReservationId;
     use holdfast_statemachine::{PoolKind, Source};
 
     use super::*;
@@ -750,7 +750,7 @@ mod tests {
     #[test]
     fn a_transfer_describes_what_changed() {
         let ordinal = |ordinal, former| Holder::Ordinal {
-            id: StatefulSetId {
+            id: ReservationId {
                 namespace: "db".into(),
                 name: "pg".into(),
             },

@@ -7,7 +7,7 @@ use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Extended, Fence, Gone,
     Grant, Kubelet, ObjectId, Operator, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode,
     PutPool, PutSettings, RangeSpec, Rebalance, ReleaseGrant, ReleaseReservation, ReleaseRetained,
-    Requirement, Reserve, ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Sweep, Tenants,
+    Requirement, ReservationId, Reserve, ReserveSpec, Retention, Selector, Subnet, Sweep, Tenants,
     Undrain, Unpin,
 };
 use holdfast_statemachine::row::{AllocationOrder, Policy, PoolId, PoolKind, PoolOptions};
@@ -308,16 +308,16 @@ impl Wire for PoolId {
     }
 }
 
-impl Wire for StatefulSetId {
+impl Wire for ReservationId {
     type Message = v1::Reference;
 
     fn to_message(&self) -> v1::Reference {
         ObjectId::Reservation(self.clone()).to_message()
     }
 
-    fn from_message(message: v1::Reference) -> Result<StatefulSetId, Invalid> {
+    fn from_message(message: v1::Reference) -> Result<ReservationId, Invalid> {
         let (namespace, name) = parse_namespaced_name(message)?;
-        Ok(StatefulSetId { namespace, name })
+        Ok(ReservationId { namespace, name })
     }
 }
 
@@ -349,7 +349,7 @@ impl Wire for ObjectId {
 
     fn from_message(message: v1::Reference) -> Result<ObjectId, Invalid> {
         Ok(match message.kind.as_str() {
-            "StatefulSet" => ObjectId::Reservation(StatefulSetId::from_message(message)?),
+            "StatefulSet" => ObjectId::Reservation(ReservationId::from_message(message)?),
             "Egress" => ObjectId::Egress(name("name", message.name)?),
             "Node" => ObjectId::Node(name("name", message.name)?),
             "Pod" => parse_namespaced_name(message)
@@ -494,7 +494,7 @@ impl Wire for Owner {
         }
         let ordinal = |set: v1::Reference| {
             let ordinal = required("ordinal", set.ordinal)?;
-            Ok((StatefulSetId::from_message(set)?, ordinal))
+            Ok((ReservationId::from_message(set)?, ordinal))
         };
         Ok(Owner::Pod(PodOwner {
             namespace: Name::from_message(message.namespace).within("namespace")?,

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_api::v1;
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Name, PoolId, PoolKind};
 
@@ -20,7 +20,7 @@ pub enum Subject {
     /// A pool of this kind, or of either.
     Pool(Option<PoolKind>, Name),
     /// A StatefulSet, or one of its ordinals.
-    Reservation(StatefulSetId, Option<u32>),
+    Reservation(ReservationId, Option<u32>),
     /// A Pod, by namespace and name.
     Pod(Name, Name),
     /// An Egress.
@@ -45,11 +45,11 @@ impl Subject {
             }
             "StatefulSet" => {
                 let ordinal = message.ordinal;
-                Subject::Reservation(StatefulSetId::from_message(message)?, ordinal)
+                Subject::Reservation(ReservationId::from_message(message)?, ordinal)
             }
             "IPAMClaim" => {
                 let (namespace, name) = parse_namespaced_name(message)?;
-                Subject::Reservation(StatefulSetId::for_claim(&namespace, &name), Some(0))
+                Subject::Reservation(ReservationId::for_claim(&namespace, &name), Some(0))
             }
             "Pod" => parse_namespaced_name(message)
                 .map(|(namespace, name)| Subject::Pod(namespace, name))?,

@@ -51,9 +51,9 @@ mod any_action {
             .boxed()
     }
 
-    fn set() -> BoxedStrategy<StatefulSetId> {
+    fn set() -> BoxedStrategy<ReservationId> {
         (name(), name())
-            .prop_map(|(namespace, name)| StatefulSetId { namespace, name })
+            .prop_map(|(namespace, name)| ReservationId { namespace, name })
             .boxed()
     }
 

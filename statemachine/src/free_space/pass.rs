@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 
 /// A pass of the search: R4.12. Each may take more than the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +26,7 @@ impl Pass {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Own<'a> {
     /// The reservation whose headroom is its own.
-    pub headroom_of: Option<&'a StatefulSetId>,
+    pub headroom_of: Option<&'a ReservationId>,
     /// The last addresses of the owner's blocks. Its headroom follows them.
     pub tails: &'a [IpAddr],
     /// The addresses in cool-down that this owner held before.

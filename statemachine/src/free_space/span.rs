@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::pass::{Own, Pass};
 use crate::Range;
 use crate::address::number;
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 use crate::run_set::RunSet;
 
 /// One range of a pool: its free addresses, and for each pass of the search a *layer* of those that
@@ -68,7 +68,7 @@ impl Memory {
 /// The end of a block.
 #[derive(Clone, Debug, PartialEq)]
 struct Tail {
-    owner: StatefulSetId,
+    owner: ReservationId,
     want: u32,
     /// The current length of its headroom.
     marked: u128,
@@ -408,7 +408,7 @@ impl Span {
         self.update_fresh(0, u128::MAX);
     }
 
-    pub(super) fn set_tail(&mut self, last: u128, owner: &StatefulSetId, want: u32) {
+    pub(super) fn set_tail(&mut self, last: u128, owner: &ReservationId, want: u32) {
         self.clear_headroom(last);
         if want > 0 {
             self.tails.insert(
@@ -430,7 +430,7 @@ impl Span {
         self.tails.remove(&last);
     }
 
-    pub(super) fn headroom_owner(&self, x: u128) -> Option<&StatefulSetId> {
+    pub(super) fn headroom_owner(&self, x: u128) -> Option<&ReservationId> {
         let tail = &self.tails[&self.find_covering_tail(x)?];
         Some(&tail.owner)
     }

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::{FreeSpace, Own, Pass, Run};
 use crate::address::{number, offset};
 use crate::command::Contiguity;
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 use crate::{Millis, Range};
 
 fn ip(text: &str) -> IpAddr {
@@ -284,8 +284,8 @@ fn do_both(
     Ok(())
 }
 
-fn owner(n: u128) -> StatefulSetId {
-    StatefulSetId {
+fn owner(n: u128) -> ReservationId {
+    ReservationId {
         namespace: "n".into(),
         name: format!("s-{n}").into(),
     }

@@ -14,7 +14,7 @@ use crate::conflict::{Conflict, ConflictReason};
 use crate::entry::Action;
 use crate::holder::Holder;
 use crate::mode::Mode;
-use crate::object::{PoolId, Source, StatefulSetId};
+use crate::object::{PoolId, ReservationId, Source};
 use crate::outcome::{Note, Outcome, Rejection};
 use crate::row::{AdoptionRow, OrdinalRow, ReservationRow};
 use crate::session::Liveness;
@@ -27,7 +27,7 @@ use crate::{Family, Name};
 struct Claim<'a> {
     pool: &'a PoolId,
     address: IpAddr,
-    id: &'a StatefulSetId,
+    id: &'a ReservationId,
     uid: &'a Name,
     ordinal: u32,
     pod: Option<&'a PodOwner>,
@@ -572,7 +572,7 @@ impl Ledger {
         &self,
         source: &Source,
         pod: &PodOwner,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
     ) -> Option<ConflictReason> {
         if let Some((of, n)) = self
@@ -643,7 +643,7 @@ impl Ledger {
     pub(super) fn put_undeclared_reservation(
         &mut self,
         source: &Source,
-        id: &StatefulSetId,
+        id: &ReservationId,
         uid: &Name,
         stamp: Stamp,
     ) {

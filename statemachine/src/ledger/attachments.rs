@@ -12,7 +12,7 @@ use super::tenants::Tenant;
 use crate::attachment::{AgentRow, Attach, AttachmentId, AttachmentRow, Detach, InterfaceAddress};
 use crate::change::Event;
 use crate::holder::{Holder, PodRef};
-use crate::object::{PoolId, PoolKind, Source, StatefulSetId};
+use crate::object::{PoolId, PoolKind, ReservationId, Source};
 use crate::outcome::{Outcome, Rejection};
 use crate::row::GrantRow;
 use crate::stamp::Stamp;
@@ -383,7 +383,7 @@ impl Ledger {
     /// The reserved address of a bound Pod, and its pool: R21.21.
     fn reserved_address(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
         family: Family,
     ) -> Option<(IpAddr, &PoolId)> {

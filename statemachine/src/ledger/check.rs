@@ -15,7 +15,7 @@ use crate::attachment::{AttachmentId, AttachmentRow};
 use crate::command::{Kubelet, Retention};
 use crate::free_space::FreeSpace;
 use crate::holder::Holder;
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 use crate::row::{AdoptionRow, EgressItemRow, PlacementRow};
 use crate::{Family, Key, Name, rules};
 
@@ -180,7 +180,7 @@ impl Ledger {
 
     /// An ordinal of a previous StatefulSet (R6.16) is not wanted, and if it has no Pod, its
     /// retention ends.
-    fn check_ordinal(&self, id: &StatefulSetId, ordinal: u32) -> Option<Violation> {
+    fn check_ordinal(&self, id: &ReservationId, ordinal: u32) -> Option<Violation> {
         let row = self.tables().ordinals().get(&(id.clone(), ordinal))?;
         let left = row.left?;
         // Otherwise a later entry still has to reconcile it.

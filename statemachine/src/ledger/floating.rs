@@ -9,7 +9,7 @@ use super::grants::{check_pod, check_request_limits};
 use super::nodes::check_node_name;
 use super::rejections::malformed;
 use super::retained_pods::check_identity;
-use crate::command::{Labels, ObjectId, ReserveSpec, StatefulSetId};
+use crate::command::{Labels, ObjectId, ReservationId, ReserveSpec};
 use crate::floating::{Float, FloatingIp, FloatingRow, Obstacle, PER_NODE_MAX};
 use crate::row::Holder;
 use crate::{
@@ -55,7 +55,7 @@ impl Ledger {
     /// Why a reservation gets no address from any of its pools: R5.4, R29.2, R29.20.
     pub(super) fn find_unusable_pools(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         spec: &ReserveSpec,
     ) -> Option<Waiting> {
         let named = spec.pools_for(id);

@@ -8,7 +8,7 @@ use super::Ledger;
 use super::derived::holders::OwnerKey;
 use super::derived::waiters::Waiter;
 use crate::holder::Holder;
-use crate::object::{ObjectId, PoolId, PoolKind, Source, StatefulSetId};
+use crate::object::{ObjectId, PoolId, PoolKind, ReservationId, Source};
 use crate::row::{GrantRow, PoolUser};
 use crate::{Family, Name};
 
@@ -116,7 +116,7 @@ impl Ledger {
 
     /// The ordinals of a StatefulSet that hold addresses and have no Pod. A Pod that was not
     /// reported yet may still use these addresses.
-    pub fn unbound(&self, id: &StatefulSetId) -> Held {
+    pub fn unbound(&self, id: &ReservationId) -> Held {
         let known = self
             .holders()
             .reservation_holdings(id)
@@ -129,7 +129,7 @@ impl Ledger {
     }
 
     /// The reservations whose specs name a pool, by id.
-    pub fn naming(&self, pool: &PoolId) -> impl Iterator<Item = &StatefulSetId> {
+    pub fn naming(&self, pool: &PoolId) -> impl Iterator<Item = &ReservationId> {
         self.derived()
             .pool_users
             .users(pool)
@@ -156,7 +156,7 @@ impl Ledger {
 
     /// The StatefulSet and the ordinal to which a Pod of this name is bound, with the addresses of
     /// the ordinal.
-    pub fn bound_to(&self, namespace: &Name, name: &Name) -> Option<(StatefulSetId, Held)> {
+    pub fn bound_to(&self, namespace: &Name, name: &Name) -> Option<(ReservationId, Held)> {
         let (id, ordinal) = self.find_binding_by_name(namespace, name)?;
         let held = Held::from([(ordinal, self.pools_by_address_of_ordinal(&id, ordinal))]);
         Some((id, held))
@@ -164,7 +164,7 @@ impl Ledger {
 
     fn pools_by_address_of_ordinal(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
     ) -> BTreeMap<IpAddr, Name> {
         let addresses = self.addresses_of_ordinal(id, ordinal).into_iter();

@@ -6,7 +6,7 @@ use super::Ledger;
 use super::rejections::unknown;
 use crate::Family;
 use crate::attachment::{AttachClaim, AttachmentId, AttachmentRow, InterfaceAddress};
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 use crate::outcome::{Outcome, Rejection};
 
 /// Whether an attachment is that of the other Pod in the command's live migration: R26.6.
@@ -25,7 +25,7 @@ fn is_migration_peer(command: &AttachClaim, other: &AttachmentId, row: &Attachme
 
 impl Ledger {
     /// A claim's current addresses, IPv4 first.
-    pub fn claim_addresses(&self, id: &StatefulSetId) -> Vec<IpAddr> {
+    pub fn claim_addresses(&self, id: &ReservationId) -> Vec<IpAddr> {
         Family::ALL
             .into_iter()
             .filter_map(|family| self.current_address(id, 0, family))
@@ -52,7 +52,7 @@ impl Ledger {
 
         // A Pod uses only a claim of its own Namespace, and not another claim of the same name:
         // R26.4.
-        let id = StatefulSetId::for_claim(&attach.pod.namespace, claim);
+        let id = ReservationId::for_claim(&attach.pod.namespace, claim);
         if self
             .tables()
             .reservations()

@@ -76,7 +76,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::change::{Cause, Change, Event};
-use crate::command::{Extended, StatefulSetId};
+use crate::command::{Extended, ReservationId};
 use crate::entry::{Action, Command, Entry};
 use crate::object::Source;
 use crate::outcome::{Note, Outcome, Rejection};
@@ -126,7 +126,7 @@ pub struct Ledger {
 /// its own command.
 #[derive(Clone, Debug, Default)]
 struct DeferredWork {
-    reservations: BTreeSet<StatefulSetId>,
+    reservations: BTreeSet<ReservationId>,
     pools: BTreeSet<PoolId>,
 }
 

@@ -7,7 +7,7 @@ use crate::attachment::Attach;
 use crate::command::{Owner, PodOwner};
 use crate::holder::Holder;
 use crate::mode::Mode;
-use crate::object::{Source, StatefulSetId};
+use crate::object::{ReservationId, Source};
 use crate::outcome::Rejection;
 use crate::row::{BoundPod, RunningRow};
 use crate::{Family, Name, rules};
@@ -18,7 +18,7 @@ pub(super) const DEFAULT_INTERFACE: &str = "eth0";
 impl Ledger {
     /// The reservations of a StatefulSet, its own first. For one on a network, that one alone:
     /// R24.1.
-    pub fn reservations_of(&self, id: &StatefulSetId) -> Vec<StatefulSetId> {
+    pub fn reservations_of(&self, id: &ReservationId) -> Vec<ReservationId> {
         let all = self.tables().reservations();
         let on_networks = all.range(id.on_network("")..).map(|(other, _)| other);
         let on_networks =
@@ -32,7 +32,7 @@ impl Ledger {
     }
 
     /// Whether the Pod of this UID is bound to an ordinal of this reservation.
-    pub fn is_bound_in(&self, id: &StatefulSetId, uid: &Name) -> bool {
+    pub fn is_bound_in(&self, id: &ReservationId, uid: &Name) -> bool {
         self.bindings_of(uid).iter().any(|((of, _), _)| of == id)
     }
 
@@ -52,7 +52,7 @@ impl Ledger {
         &self,
         source: &Source,
         pod: &PodOwner,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
     ) -> bool {
         self.bindings_of(&pod.uid)

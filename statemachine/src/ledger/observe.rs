@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::Ledger;
 use crate::command::{Observe, Observed};
 use crate::holder::Holder;
-use crate::object::{PoolId, PoolKind, StatefulSetId};
+use crate::object::{PoolId, PoolKind, ReservationId};
 use crate::outcome::{Outcome, Rejection};
 use crate::row::GrantRow;
 use crate::waiting::Waiting;
@@ -26,7 +26,7 @@ impl Ledger {
         &self,
         pool: &Name,
         list: &[Observed],
-        rebound: &BTreeSet<(StatefulSetId, u32)>,
+        rebound: &BTreeSet<(ReservationId, u32)>,
     ) -> Observe {
         let id = PoolId {
             kind: PoolKind::IpPool,
@@ -113,7 +113,7 @@ impl Ledger {
             .copied()
             .filter(|entry| self.is_in_effective_ranges(&pool, entry.address))
             .collect();
-        let mut concerned: BTreeSet<StatefulSetId> = BTreeSet::new();
+        let mut concerned: BTreeSet<ReservationId> = BTreeSet::new();
 
         // The first change is made even if the budget is spent, so that each resend makes progress:
         // R14.17.
@@ -211,7 +211,7 @@ impl Ledger {
         pool: &PoolId,
         address: IpAddr,
         to: Holder,
-        concerned: &mut BTreeSet<StatefulSetId>,
+        concerned: &mut BTreeSet<ReservationId>,
     ) {
         if let Holder::Ordinal { id, ordinal, .. } = &to {
             self.supersede_current_address(id, *ordinal, Family::of(address));
@@ -304,7 +304,7 @@ impl Ledger {
             .is_some_and(|grant| is_observed_in(pool, &grant))
     }
 
-    pub(super) fn has_pod(&self, id: &StatefulSetId, ordinal: u32) -> bool {
+    pub(super) fn has_pod(&self, id: &ReservationId, ordinal: u32) -> bool {
         self.tables()
             .ordinals()
             .get(&(id.clone(), ordinal))

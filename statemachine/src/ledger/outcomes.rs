@@ -9,7 +9,7 @@ use crate::change::Event;
 use crate::command::{Grant, Owner, PodOwner, Reserve};
 use crate::entry::Action;
 use crate::holder::Holder;
-use crate::object::{Source, StatefulSetId};
+use crate::object::{ReservationId, Source};
 use crate::outcome::{Granted, Note, Outcome};
 use crate::waiting::Waiting;
 
@@ -124,7 +124,7 @@ impl Ledger {
         noted.into_iter().map(|(.., note)| note.clone()).collect()
     }
 
-    pub(super) fn recorded_waiting(&self, id: &StatefulSetId) -> Vec<Waiting> {
+    pub(super) fn recorded_waiting(&self, id: &ReservationId) -> Vec<Waiting> {
         let waiting = self
             .tables()
             .reservations()

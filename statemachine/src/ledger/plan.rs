@@ -14,7 +14,7 @@ use crate::Family;
 use crate::address::offset;
 use crate::command::{Contiguity, ReserveSpec};
 use crate::holder::Holder;
-use crate::object::{PoolId, StatefulSetId};
+use crate::object::{PoolId, ReservationId};
 use crate::row::{CoolingRow, SetAsideReason};
 use crate::waiting::Waiting;
 
@@ -78,7 +78,7 @@ impl Ledger {
     /// first `most` new addresses.
     pub(super) fn plan_reservation(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         spec: &ReserveSpec,
         most: usize,
     ) -> Plan {
@@ -139,7 +139,7 @@ impl Ledger {
     }
 
     /// Why the reservation gets no free address for now.
-    fn find_pause(&self, id: &StatefulSetId, spec: &ReserveSpec) -> Option<Waiting> {
+    fn find_pause(&self, id: &ReservationId, spec: &ReserveSpec) -> Option<Waiting> {
         if self.is_adopting() {
             return Some(Waiting::NotAdopted);
         }
@@ -151,7 +151,7 @@ impl Ledger {
     /// The addresses that the reservation lacks, available or not.
     pub(super) fn list_needed_addresses(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         spec: &ReserveSpec,
     ) -> Vec<Needed> {
         let empty = Holdings::default();
@@ -187,7 +187,7 @@ impl Ledger {
     /// ones, and are added to `plan.restored`: R5.11, R5.13.
     fn family_plans<'a>(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         holdings: &'a Holdings,
         spec: &'a ReserveSpec,
         plan: &mut Plan,
@@ -240,7 +240,7 @@ impl Ledger {
     /// from then on.
     fn return_closed_addresses_to_ordinals(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         families: &mut [FamilyPlan<'_>],
         served: &std::ops::Range<u32>,
     ) -> Vec<(u32, PoolId, IpAddr)> {
@@ -375,7 +375,7 @@ impl Ledger {
     /// R20.8.
     fn plan_allocations(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         part: &FamilyPlan<'_>,
         needs: &[u32],
         most: usize,
@@ -443,7 +443,7 @@ impl Ledger {
     /// Gives each ordinal its fixed address, or returns why one must wait: R5.20, R20.9.
     fn plan_fixed_allocations(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         part: &FamilyPlan<'_>,
         tenant: Tenant<'_>,
         needs: &[u32],
@@ -516,7 +516,7 @@ impl Ledger {
     /// `open`: R5.21.
     fn extend_block_by_scan(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         spec: &ReserveSpec,
         open: &[PoolId],
         right: &BTreeMap<u32, IpAddr>,
@@ -550,7 +550,7 @@ impl Ledger {
     /// Whether a reservation's block may be extended to this address: R5.21.
     pub(super) fn can_grow_into(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         spec: &ReserveSpec,
         address: IpAddr,
     ) -> bool {
@@ -574,14 +574,14 @@ impl Ledger {
     }
 
     /// Whether the reservation is the previous holder of a cooling address: R4.4.
-    fn is_cooling_for_reservation(&self, id: &StatefulSetId, address: IpAddr) -> bool {
+    fn is_cooling_for_reservation(&self, id: &ReservationId, address: IpAddr) -> bool {
         let former = self.tables().cooling().get(&address).map(|row| row.former);
         matches!(former, Some(Holder::Ordinal { id: other, .. }) if other == *id)
     }
 
     /// The preconditions of a pending reservation: R8.3. The number of free addresses is enough to
     /// decide them, because the last pass of a search takes any free address (R4.12).
-    pub(super) fn reservation_conditions(&self, id: &StatefulSetId) -> Vec<Condition> {
+    pub(super) fn reservation_conditions(&self, id: &ReservationId) -> Vec<Condition> {
         let row = self.tables().reservations().get(id);
         let Some((spec, (_, recorded))) =
             row.and_then(|row| row.spec.as_ref().zip(row.waiting.as_ref()))
@@ -650,7 +650,7 @@ impl Ledger {
     /// Namespace's quota.
     fn fixed_address_conditions(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         part: &FamilyPlan<'_>,
         fixed: &[IpAddr],
     ) -> Vec<Condition> {
@@ -687,7 +687,7 @@ impl Ledger {
 
     /// The current pending reasons of a reservation, which can differ from the recorded ones
     /// (R8.9). Empty if it is not pending.
-    pub fn reservation_waiting(&self, id: &StatefulSetId) -> Vec<Waiting> {
+    pub fn reservation_waiting(&self, id: &ReservationId) -> Vec<Waiting> {
         let Some(row) = self.tables().reservations().get(id) else {
             return Vec::new();
         };

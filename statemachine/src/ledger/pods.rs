@@ -7,7 +7,7 @@ use super::rejections::check_may_release;
 use crate::change::Event;
 use crate::command::{OwnerRef, PodOwner};
 use crate::holder::{Holder, PodRef};
-use crate::object::{Source, StatefulSetId};
+use crate::object::{ReservationId, Source};
 use crate::outcome::{Granted, Rejection};
 use crate::row::{BoundPod, OrdinalRow, RunningRow};
 use crate::stamp::Stamp;
@@ -20,7 +20,7 @@ impl Ledger {
         &mut self,
         source: &Source,
         pod: &PodOwner,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
         pools: &[Name],
     ) -> Result<(), Rejection> {
@@ -104,7 +104,7 @@ impl Ledger {
         Ok(())
     }
 
-    fn stamp_ordinal_pools(&mut self, id: &StatefulSetId, ordinal: u32, stamp: Stamp) {
+    fn stamp_ordinal_pools(&mut self, id: &ReservationId, ordinal: u32, stamp: Stamp) {
         for address in self.addresses_of_ordinal(id, ordinal) {
             if let Some(pool) = self.tables().grants().get(&address).map(|grant| grant.pool) {
                 self.stamp_pool_use(&pool, address, stamp);
@@ -113,7 +113,7 @@ impl Ledger {
     }
 
     /// Ends the binding of an ordinal, if it has one.
-    pub(super) fn unbind_ordinal(&mut self, id: &StatefulSetId, ordinal: u32) {
+    pub(super) fn unbind_ordinal(&mut self, id: &ReservationId, ordinal: u32) {
         let key = (id.clone(), ordinal);
         let Some(mut row) = self.tables().ordinals().get(&key) else {
             return;
@@ -147,7 +147,7 @@ impl Ledger {
     }
 
     /// The addresses that the Pod bound to an ordinal uses: R7.6.
-    pub(super) fn grants_used_by_pod(&self, id: &StatefulSetId, ordinal: u32) -> Vec<Granted> {
+    pub(super) fn grants_used_by_pod(&self, id: &ReservationId, ordinal: u32) -> Vec<Granted> {
         let mut granted = Vec::new();
         for family in Family::ALL {
             if let Some(address) = self.address_used_by_pod(id, ordinal, family)
@@ -164,7 +164,7 @@ impl Ledger {
     /// The address of a family that the Pod bound to an ordinal uses: R7.8, R25.9.
     pub(super) fn address_used_by_pod(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
         family: Family,
     ) -> Option<IpAddr> {
@@ -234,7 +234,7 @@ impl Ledger {
     }
 
     /// The current and superseded addresses of one ordinal, ascending.
-    pub fn addresses_of_ordinal(&self, id: &StatefulSetId, ordinal: u32) -> Vec<IpAddr> {
+    pub fn addresses_of_ordinal(&self, id: &ReservationId, ordinal: u32) -> Vec<IpAddr> {
         let held = self
             .holders()
             .reservation_holdings(id)

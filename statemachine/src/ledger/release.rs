@@ -4,7 +4,7 @@
 use super::Ledger;
 use super::rejections::not_held_outcome;
 use crate::command::ReleaseRetained;
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 use crate::outcome::{Need, Outcome, Rejection};
 use crate::waiting::Waiting;
 
@@ -47,7 +47,7 @@ impl Ledger {
     }
 
     /// Why an ordinal is not spare. `None` if it is: R6.22, R6.24.
-    fn why_ordinal_is_needed(&self, id: &StatefulSetId, ordinal: u32) -> Option<Need> {
+    fn why_ordinal_is_needed(&self, id: &ReservationId, ordinal: u32) -> Option<Need> {
         let row = self.tables().ordinals().get(&(id.clone(), ordinal));
         if let Some(bound) = row.as_ref().and_then(|row| row.pod.as_ref()) {
             return Some(Need::Pod(bound.pod.clone()));

@@ -10,7 +10,7 @@ use super::retention::retention_when_deleted;
 use crate::change::Event;
 use crate::command::{ReleaseReservation, Reserve, ReserveSpec, Retention};
 use crate::mode::Mode;
-use crate::object::{ObjectId, Source, StatefulSetId};
+use crate::object::{ObjectId, ReservationId, Source};
 use crate::outcome::{Outcome, Rejection};
 use crate::row::ReservationRow;
 use crate::waiting::Waiting;
@@ -179,8 +179,8 @@ impl Ledger {
     }
 
     /// Refuses another reservation in a Namespace that has as many as it may: R5.31.
-    fn check_namespace_reservation_limit(&self, id: &StatefulSetId) -> Result<(), Rejection> {
-        let first = StatefulSetId {
+    fn check_namespace_reservation_limit(&self, id: &ReservationId) -> Result<(), Rejection> {
+        let first = ReservationId {
             namespace: id.namespace.clone(),
             name: Name::default(),
         };
@@ -247,7 +247,7 @@ impl Ledger {
     }
 
     /// Records or clears the pending reasons of a reservation: R5.28, R5.29.
-    pub(super) fn set_reservation_waiting(&mut self, id: &StatefulSetId, waiting: Vec<Waiting>) {
+    pub(super) fn set_reservation_waiting(&mut self, id: &ReservationId, waiting: Vec<Waiting>) {
         let Some(mut row) = self.tables().reservations().get(id).cloned() else {
             return;
         };

@@ -4,7 +4,7 @@ use super::Ledger;
 use crate::Family;
 use crate::command::Retention;
 use crate::mode::Mode;
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 use crate::row::{ReservationRow, Retained};
 
 /// The retention decision for an ordinal.
@@ -47,7 +47,7 @@ impl Ledger {
     /// no such reservation.
     pub(super) fn plan_retention(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
         leaves: Option<Retention>,
     ) -> Option<OrdinalPlan> {
@@ -86,7 +86,7 @@ impl Ledger {
     /// Whether the spec fixes another address for an ordinal than its current one: R6.27.
     fn has_other_fixed_address(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
         row: &ReservationRow,
     ) -> bool {

@@ -14,7 +14,7 @@ use super::plan::Needed;
 use super::tenants::Tenant;
 use crate::address::offset;
 use crate::address_user::UserKind;
-use crate::command::{Contiguity, ReserveSpec, StatefulSetId};
+use crate::command::{Contiguity, ReservationId, ReserveSpec};
 use crate::row::{Holder, PodRef, PoolId, SetAsideReason};
 use crate::{Millis, Name, rules};
 
@@ -45,7 +45,7 @@ impl Candidate {
 
 type ByOrdinal = BTreeMap<u32, Vec<Candidate>>;
 
-fn build_holder(id: &StatefulSetId, ordinal: u32) -> Holder {
+fn build_holder(id: &ReservationId, ordinal: u32) -> Holder {
     Holder::Ordinal {
         id: id.clone(),
         ordinal,
@@ -108,7 +108,7 @@ impl Ledger {
         let is_marked = match (claimant.holder, claimant.identity) {
             (Holder::Pod { .. }, None) => return true,
             (Holder::Pod { pod, .. }, Some(identity)) => {
-                self.tables().displaced().contains_key(&StatefulSetId {
+                self.tables().displaced().contains_key(&ReservationId {
                     namespace: pod.namespace.clone(),
                     name: identity.clone(),
                 })
@@ -125,7 +125,7 @@ impl Ledger {
     /// The same for these ordinals, which ascend: R28.10.
     pub(super) fn has_displaced_ordinal(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinals: &[u32],
         pools: &[PoolId],
     ) -> bool {
@@ -153,7 +153,7 @@ impl Ledger {
     /// budget ran out first.
     pub(super) fn return_addresses_to_ordinals(
         &mut self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         spec: &ReserveSpec,
     ) -> bool {
         if !self.returns_addresses()
@@ -202,7 +202,7 @@ impl Ledger {
     }
 
     /// Spares most reconciles the list of their needs.
-    fn may_have_candidates(&self, id: &StatefulSetId) -> bool {
+    fn may_have_candidates(&self, id: &ReservationId) -> bool {
         let is_remembered = || {
             self.derived()
                 .previous_owners
@@ -220,7 +220,7 @@ impl Ledger {
     /// Whether ordinals that require a block may follow their preferences: R27.21.
     fn keeps_contiguity(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         spec: &ReserveSpec,
         needed: &Needed,
         by_ordinal: &ByOrdinal,
@@ -286,7 +286,7 @@ impl Ledger {
 
     fn choose_for_ordinal<'a>(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         spec: &ReserveSpec,
         ordinal: u32,
         needed: &Needed,
@@ -373,7 +373,7 @@ impl Ledger {
     /// The addresses that any kind of owner with this name has freed, and may get back: R28.7.
     fn list_remembered_for(
         &self,
-        name: StatefulSetId,
+        name: ReservationId,
         ordinals: RangeInclusive<u32>,
     ) -> impl Iterator<Item = Candidate> {
         let addresses = self
@@ -399,7 +399,7 @@ impl Ledger {
         })
     }
 
-    fn list_candidates_by_ordinal(&self, id: &StatefulSetId, ordinals: &[u32]) -> ByOrdinal {
+    fn list_candidates_by_ordinal(&self, id: &ReservationId, ordinals: &[u32]) -> ByOrdinal {
         let mut all = self.list_set_aside_for(&OwnerKey::Reservation(id.clone()));
         if let Some((first, last)) = ordinals.first().zip(ordinals.last()) {
             all.extend(
@@ -439,7 +439,7 @@ impl Ledger {
 
     /// Those of a Pod's name or identity, and of the StatefulSet in its name: R27.3, R27.4.
     fn list_candidates_for_pod(&self, pod: &PodRef, identity: Option<&Name>) -> Vec<Candidate> {
-        let in_namespace = |name: Name| StatefulSetId {
+        let in_namespace = |name: Name| ReservationId {
             namespace: pod.namespace.clone(),
             name,
         };

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::Ledger;
 use super::derived::holders::OwnerKey;
 use super::rejections::{check_at_most, malformed, not_held_outcome};
-use crate::command::StatefulSetId;
+use crate::command::ReservationId;
 use crate::row::{CoolingRow, Holder};
 use crate::set_aside::{ADDRESSES_MAX, SetAside, SetAsideReason};
 use crate::{Event, Outcome, PoolId, Rejection};
@@ -24,7 +24,7 @@ impl Ledger {
             return Err(malformed("duration", "0", "at least 1 ms"));
         }
 
-        let mut reservations: BTreeSet<&StatefulSetId> = BTreeSet::new();
+        let mut reservations: BTreeSet<&ReservationId> = BTreeSet::new();
         for item in items {
             let admitted = match reason {
                 SetAsideReason::Record => self.admit_record(item),

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::{Ledger, Needed};
-use crate::object::{PoolId, StatefulSetId};
+use crate::object::{PoolId, ReservationId};
 use crate::scheduler::Explanation;
 use crate::waiting::PoolRoom;
 use crate::{Family, Millis, Name, Range};
@@ -79,12 +79,12 @@ impl Ledger {
     }
 
     /// A reservation's addresses, sorted by ordinal and address.
-    pub fn holdings(&self, id: &StatefulSetId) -> Vec<Holding> {
+    pub fn holdings(&self, id: &ReservationId) -> Vec<Holding> {
         self.holdings_from(id, 0, usize::MAX)
     }
 
     /// The addresses of at most `most` ordinals from `first` on.
-    pub fn holdings_from(&self, id: &StatefulSetId, first: u32, most: usize) -> Vec<Holding> {
+    pub fn holdings_from(&self, id: &ReservationId, first: u32, most: usize) -> Vec<Holding> {
         let Some(held) = self.holders().reservation_holdings(id) else {
             return Vec::new();
         };
@@ -108,7 +108,7 @@ impl Ledger {
     }
 
     /// The headroom of a reservation, IPv4 first.
-    pub fn headroom(&self, id: &StatefulSetId) -> Vec<Range> {
+    pub fn headroom(&self, id: &ReservationId) -> Vec<Range> {
         Family::ALL
             .iter()
             .filter_map(|family| self.spaces().headroom(id, *family))
@@ -116,7 +116,7 @@ impl Ledger {
     }
 
     /// The addresses that a reservation lacks, by family.
-    pub fn missing(&self, id: &StatefulSetId) -> Vec<Needed> {
+    pub fn missing(&self, id: &ReservationId) -> Vec<Needed> {
         let spec = self
             .tables()
             .reservations()

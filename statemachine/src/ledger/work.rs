@@ -16,7 +16,7 @@ use crate::Family;
 use crate::change::{Cause, Event};
 use crate::command::Retention;
 use crate::holder::Holder;
-use crate::object::{PoolId, StatefulSetId};
+use crate::object::{PoolId, ReservationId};
 use crate::row::{OrdinalRow, Pending, ReservationRow, Retained};
 use crate::waiting::Waiting;
 
@@ -30,19 +30,19 @@ impl Ledger {
     /// budget was left, so that nothing was done: R18.7.
     pub(super) fn reconcile_reservation(
         &mut self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         left: Option<Retention>,
     ) -> bool {
         self.begin_work(id, true, left)
     }
 
     /// Starts a reconcile that skips planning, and so allocates nothing: R18.13.
-    pub(super) fn reconcile_releases_only(&mut self, id: &StatefulSetId) {
+    pub(super) fn reconcile_releases_only(&mut self, id: &ReservationId) {
         self.begin_work(id, false, None);
     }
 
     /// Merges unfinished work with the new work: R18.15.
-    fn begin_work(&mut self, id: &StatefulSetId, plan: bool, left: Option<Retention>) -> bool {
+    fn begin_work(&mut self, id: &ReservationId, plan: bool, left: Option<Retention>) -> bool {
         let Some(row) = self.tables().reservations().get(id) else {
             return false;
         };
@@ -63,7 +63,7 @@ impl Ledger {
         self.run_reservation_work(id, pending)
     }
 
-    pub(super) fn continue_work(&mut self, id: &StatefulSetId) {
+    pub(super) fn continue_work(&mut self, id: &ReservationId) {
         if let Some(pending) = self
             .tables()
             .reservations()
@@ -76,7 +76,7 @@ impl Ledger {
 
     /// Runs a reconcile as far as the budget allows, and stores the rest: R18.16 to R18.23. Returns
     /// `false` if no budget was left.
-    fn run_reservation_work(&mut self, id: &StatefulSetId, mut pending: Pending) -> bool {
+    fn run_reservation_work(&mut self, id: &ReservationId, mut pending: Pending) -> bool {
         if !self.has_budget() {
             self.set_pending_work(id, Some(pending));
             return false;
@@ -126,7 +126,7 @@ impl Ledger {
         true
     }
 
-    fn set_pending_work(&mut self, id: &StatefulSetId, pending: Option<Pending>) {
+    fn set_pending_work(&mut self, id: &ReservationId, pending: Option<Pending>) {
         let row = self
             .tables()
             .reservations()
@@ -140,7 +140,7 @@ impl Ledger {
 
     /// Applies as much of a plan as the budget allows, but at least one step: R18.17. Returns
     /// whether it finished.
-    fn execute_plan(&mut self, id: &StatefulSetId, plan: Plan) -> bool {
+    fn execute_plan(&mut self, id: &ReservationId, plan: Plan) -> bool {
         for (nth, (ordinal, address)) in plan.restored.into_iter().enumerate() {
             if nth > 0 && !self.has_budget() {
                 return false;
@@ -183,7 +183,7 @@ impl Ledger {
     /// Counts up to the grant that uses the last of the entry's budget.
     fn count_grants_within_budget(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         given: &[(u32, PoolId, IpAddr)],
     ) -> usize {
         let budget = self.entry_budget();
@@ -204,7 +204,7 @@ impl Ledger {
 
     /// Reconciles the ordinals from `pending.next` on, in order and within the budget: R6.3,
     /// R18.22. Returns the remaining work.
-    fn reconcile_ordinals(&mut self, id: &StatefulSetId, pending: &Pending) -> Option<Pending> {
+    fn reconcile_ordinals(&mut self, id: &ReservationId, pending: &Pending) -> Option<Pending> {
         let most = usize::try_from(self.budget_left().saturating_mul(ORDINALS_PER_BUDGET_UNIT))
             .unwrap_or(usize::MAX);
         let mut looked_at = 0;
@@ -227,7 +227,7 @@ impl Ledger {
     /// Applies [`Ledger::plan_retention`]. Setting `left` must not change the row's stamp:
     /// `address_used_by_pod` compares it with the revisions of grants to find the address that a
     /// Pod started with.
-    fn reconcile_ordinal(&mut self, id: &StatefulSetId, ordinal: u32, leaves: Option<Retention>) {
+    fn reconcile_ordinal(&mut self, id: &ReservationId, ordinal: u32, leaves: Option<Retention>) {
         let Some(plan) = self.plan_retention(id, ordinal, leaves) else {
             return;
         };
@@ -256,7 +256,7 @@ impl Ledger {
     /// Makes the current address a previous one, which the ordinal still holds: R5.12, R5.25.
     pub(super) fn supersede_current_address(
         &mut self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
         family: Family,
     ) {
@@ -274,7 +274,7 @@ impl Ledger {
 
     pub(super) fn current_address(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
         family: Family,
     ) -> Option<IpAddr> {
@@ -285,7 +285,7 @@ impl Ledger {
     }
 
     /// Reconciles an ordinal whose Pod was bound or unbound: R7.4, R18.6.
-    pub(super) fn on_binding_changed(&mut self, id: &StatefulSetId, ordinal: u32) {
+    pub(super) fn on_binding_changed(&mut self, id: &ReservationId, ordinal: u32) {
         self.release_superseded_addresses(id);
         let pending = self
             .tables()
@@ -299,7 +299,7 @@ impl Ledger {
         self.remove_reservation_if_empty(id);
     }
 
-    fn ordinals_with_rows(&self, id: &StatefulSetId, first: u32) -> impl Iterator<Item = u32> {
+    fn ordinals_with_rows(&self, id: &ReservationId, first: u32) -> impl Iterator<Item = u32> {
         self.tables()
             .ordinals()
             .keys_in((id.clone(), first)..=(id.clone(), u32::MAX))
@@ -309,7 +309,7 @@ impl Ledger {
     /// The ordinals from `first` on that have an address or a row, at most `most` of them.
     pub(super) fn ordinals_from(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         first: u32,
         most: usize,
     ) -> BTreeSet<u32> {
@@ -321,12 +321,12 @@ impl Ledger {
         ordinals.into_iter().take(most).collect()
     }
 
-    pub(super) fn has_ordinals(&self, id: &StatefulSetId) -> bool {
+    pub(super) fn has_ordinals(&self, id: &ReservationId) -> bool {
         !self.ordinals_from(id, 0, 1).is_empty()
     }
 
     /// Deletes a reservation without a spec once it has no addresses or ordinals: R6.14, R18.25.
-    pub(super) fn remove_reservation_if_empty(&mut self, id: &StatefulSetId) {
+    pub(super) fn remove_reservation_if_empty(&mut self, id: &ReservationId) {
         let ended = self
             .tables()
             .reservations()
@@ -342,7 +342,7 @@ impl Ledger {
 
     /// Releases the superseded addresses of each family and pool in which no Pod uses any: R6.1,
     /// R6.2.
-    fn release_superseded_addresses(&mut self, id: &StatefulSetId) {
+    fn release_superseded_addresses(&mut self, id: &ReservationId) {
         let Some(row) = self.tables().reservations().get(id) else {
             return;
         };
@@ -362,7 +362,7 @@ impl Ledger {
         }
     }
 
-    fn set_retention(&mut self, id: &StatefulSetId, ordinal: u32, retained: Option<Retained>) {
+    fn set_retention(&mut self, id: &ReservationId, ordinal: u32, retained: Option<Retained>) {
         let key = (id.clone(), ordinal);
         if let Some(row) = self
             .tables()
@@ -388,7 +388,7 @@ impl Ledger {
     }
 
     /// Releases an ordinal's current and previous addresses, and deletes its row: R6.10.
-    pub(super) fn free_ordinal(&mut self, id: &StatefulSetId, ordinal: u32) {
+    pub(super) fn free_ordinal(&mut self, id: &ReservationId, ordinal: u32) {
         let addresses = self
             .holders()
             .reservation_holdings(id)
@@ -402,7 +402,7 @@ impl Ledger {
     }
 
     /// Releases an ordinal whose retention has expired, unless it is desired again: R6.11, R6.12.
-    pub(super) fn end_retention(&mut self, id: &StatefulSetId, ordinal: u32) {
+    pub(super) fn end_retention(&mut self, id: &ReservationId, ordinal: u32) {
         self.now.cause = Cause::Deadline;
         let spec = self
             .tables()

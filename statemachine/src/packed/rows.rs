@@ -4,7 +4,7 @@
 use super::pack::{Pack, Packer, Unpacker, pack_enum, pack_struct};
 use crate::command::Retention;
 use crate::holder::{Holder, PodRef};
-use crate::object::{PoolId, PoolKind, Source, StatefulSetId};
+use crate::object::{PoolId, PoolKind, ReservationId, Source};
 use crate::row::{
     BoundPod, ConfirmedRow, CoolingRow, GrantRow, OrdinalRow, RememberedRow, Retained,
     SetAsideReason,
@@ -60,7 +60,7 @@ pack_struct!(Stamp {
     index: plain,
     at: plain
 });
-pack_struct!(StatefulSetId {
+pack_struct!(ReservationId {
     namespace: interned,
     name: interned
 });

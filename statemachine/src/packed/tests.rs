@@ -7,13 +7,13 @@ use proptest::prelude::*;
 use super::PackedMap;
 use super::page::ENTRIES_MAX;
 use crate::Name;
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 
-type Key = (StatefulSetId, u32);
-type Value = (Option<StatefulSetId>, (Name, (u64, IpAddr)));
+type Key = (ReservationId, u32);
+type Value = (Option<ReservationId>, (Name, (u64, IpAddr)));
 
-fn set(number: u32) -> StatefulSetId {
-    StatefulSetId {
+fn set(number: u32) -> ReservationId {
+    ReservationId {
         namespace: if number < 3 { "".into() } else { "é".into() },
         name: format!("set-{number}").into(),
     }

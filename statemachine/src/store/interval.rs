@@ -10,7 +10,7 @@ use crate::attachment::AttachmentId;
 use crate::change::{Cause, Change, Event};
 use crate::floating::FloatingPlacement;
 use crate::holder::{Holder, PodRef};
-use crate::object::{PoolId, StatefulSetId};
+use crate::object::{PoolId, ReservationId};
 use crate::stamp::Stamp;
 use crate::{Millis, Name, Revision};
 
@@ -49,7 +49,7 @@ pub enum Subject {
     /// A Pod was bound to an ordinal.
     Bound {
         /// The reservation.
-        id: StatefulSetId,
+        id: ReservationId,
         /// The ordinal.
         ordinal: u32,
         /// The Pod.
@@ -108,7 +108,7 @@ impl Edge {
 pub(super) enum Slot {
     Held(IpAddr),
     Carried(IpAddr),
-    Bound(StatefulSetId, u32),
+    Bound(ReservationId, u32),
     Attached(IpAddr, AttachmentId),
     Floating(IpAddr),
 }

@@ -77,7 +77,7 @@ mod tests {
     use crate::Name;
     use crate::address_user::{AddressUser, UserKind};
     use crate::attachment::AttachmentId;
-    use crate::object::StatefulSetId;
+    use crate::object::ReservationId;
     use crate::object::{PoolId, PoolKind};
 
     fn any_name() -> impl Strategy<Value = Name> {
@@ -92,7 +92,7 @@ mod tests {
             .prop_map(|(kind, name)| PoolId { kind, name })
             .boxed();
         let set = (any_name(), any_name())
-            .prop_map(|(namespace, name)| StatefulSetId { namespace, name })
+            .prop_map(|(namespace, name)| ReservationId { namespace, name })
             .boxed();
         let address = prop_oneof![
             any::<u32>().prop_map(|n| IpAddr::V4(n.into())),

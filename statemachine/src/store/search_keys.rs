@@ -9,7 +9,7 @@ use crate::Revision;
 use crate::change::{Change, Event};
 use crate::conflict::Conflict;
 use crate::holder::{Holder, PodRef};
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 
 /// The text that names a holder in a search of the history: `statefulset/NAMESPACE/NAME/ORDINAL`,
 /// `named/NAME`, `pod/NAMESPACE/NAME`, `egress/NAME` or `observed/OWNER`. A Node is named by
@@ -38,7 +38,7 @@ fn push_pod(pod: &PodRef, text: &mut String) {
     push_strs(text, &["pod/", &pod.namespace, "/", &pod.name]);
 }
 
-fn push_ordinal(id: &StatefulSetId, ordinal: u32, text: &mut String) {
+fn push_ordinal(id: &ReservationId, ordinal: u32, text: &mut String) {
     // Without the network, so that one search finds all networks of an ordinal, also those that it
     // has left.
     push_strs(

@@ -7,7 +7,7 @@ use holdfast_statemachine::attachment::{Attach, AttachmentId, Detach, PutAgent};
 use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeleteNode, DeletePool, EgressItem, Grant, Kubelet, Labels, LosePod,
     Owner, OwnerRef, PodOwner, PutEgress, PutNode, PutPool, PutSettings, RaiseRules, RangeSpec,
-    ReleaseGrant, ReleaseReservation, Reserve, ReserveSpec, Retention, Selector, StatefulSetId,
+    ReleaseGrant, ReleaseReservation, ReservationId, Reserve, ReserveSpec, Retention, Selector,
     Subnet, Tenants,
 };
 use holdfast_statemachine::row::{EgressRow, Holder, Pending, PodRef};
@@ -51,8 +51,8 @@ pub fn ip(text: &str) -> IpAddr {
 }
 
 /// A StatefulSet in namespace `n`.
-pub fn set(name: &str) -> StatefulSetId {
-    StatefulSetId {
+pub fn set(name: &str) -> ReservationId {
+    ReservationId {
         namespace: "n".into(),
         name: name.into(),
     }

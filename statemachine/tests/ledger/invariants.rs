@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::change::MoveReason;
-use holdfast_statemachine::command::{Kubelet, Reserve, ReserveSpec, Retention, StatefulSetId};
+use holdfast_statemachine::command::{Kubelet, ReservationId, Reserve, ReserveSpec, Retention};
 use holdfast_statemachine::row::{
     EgressItemRow, Holder, OrdinalRow, Policy, ReservationRow, SetAsideReason, Settings,
 };
@@ -68,7 +68,7 @@ fn settings(rows: &Rows) -> Settings {
     }
 }
 
-fn reservation<'a>(rows: &'a Rows, id: &StatefulSetId) -> Option<&'a ReservationRow> {
+fn reservation<'a>(rows: &'a Rows, id: &ReservationId) -> Option<&'a ReservationRow> {
     match rows.get(&Key::Reservation(id.clone())) {
         Some(Row::Reservation(row)) => Some(row),
         _ => None,
@@ -77,7 +77,7 @@ fn reservation<'a>(rows: &'a Rows, id: &StatefulSetId) -> Option<&'a Reservation
 
 /// Whether a reservation has work left. Until that is done, it may still hold what it does not
 /// want.
-fn is_pending(rows: &Rows, id: &StatefulSetId) -> bool {
+fn is_pending(rows: &Rows, id: &ReservationId) -> bool {
     reservation(rows, id).is_some_and(|row| row.pending.is_some())
 }
 
@@ -265,7 +265,7 @@ fn ordinals_keep_their_addresses(after: &Rows, changes: &[Change]) -> Held {
     Ok(())
 }
 
-fn ordinals(rows: &Rows) -> impl Iterator<Item = (&StatefulSetId, u32, &OrdinalRow)> {
+fn ordinals(rows: &Rows) -> impl Iterator<Item = (&ReservationId, u32, &OrdinalRow)> {
     rows.iter().filter_map(|(key, row)| match (key, row) {
         (Key::Ordinal((id, ordinal)), Row::Ordinal(row)) => Some((id, *ordinal, row)),
         _ => None,
@@ -333,7 +333,7 @@ fn a_successor_keeps_nothing_it_does_not_want(before: &Rows, after: &Rows, entry
     Ok(())
 }
 
-fn touches(event: &Event, id: &StatefulSetId) -> bool {
+fn touches(event: &Event, id: &ReservationId) -> bool {
     match event {
         Event::Bound { id: of, .. }
         | Event::Unbound { id: of, .. }

@@ -9,7 +9,7 @@ use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Fence, Gone, Grant,
     Kubelet, ObjectId, Observe, Observed, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode,
     PutPool, PutSettings, RaiseRules, RangeSpec, Rebalance, ReleaseGrant, ReleaseReservation,
-    Reserve, ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Sweep, Undrain, Unpin,
+    ReservationId, Reserve, ReserveSpec, Retention, Selector, Subnet, Sweep, Undrain, Unpin,
 };
 use holdfast_statemachine::row::{Holder, Policy};
 use holdfast_statemachine::{
@@ -306,8 +306,8 @@ fn egress() -> impl Strategy<Value = Name> {
     one_of(&["e1", "e2", "e3", "e4", "e5"])
 }
 
-fn stateful_set() -> impl Strategy<Value = StatefulSetId> {
-    one_of(&["s", "t", "u"]).prop_map(|name| StatefulSetId {
+fn stateful_set() -> impl Strategy<Value = ReservationId> {
+    one_of(&["s", "t", "u"]).prop_map(|name| ReservationId {
         namespace: "n".into(),
         name,
     })
@@ -563,7 +563,7 @@ fn reserve() -> BoxedStrategy<Action> {
 /// `size`: first ordinal, replicas, headroom. `rules`: when scaled, when deleted, whether its
 /// rollout is complete.
 fn reserve_of(
-    id: impl Strategy<Value = StatefulSetId> + 'static,
+    id: impl Strategy<Value = ReservationId> + 'static,
     uid: impl Strategy<Value = Name> + 'static,
     size: impl Strategy<Value = (u32, u32, u32)> + 'static,
     pools: impl Strategy<Value = Vec<Name>> + 'static,
@@ -600,7 +600,7 @@ fn reserve_of(
         .boxed()
 }
 
-fn pod(ordinal: Option<(StatefulSetId, u32)>, name: String, generation: u32) -> PodOwner {
+fn pod(ordinal: Option<(ReservationId, u32)>, name: String, generation: u32) -> PodOwner {
     let uid = format!("{name}.{generation}").into();
     PodOwner {
         namespace: "n".into(),
@@ -616,7 +616,7 @@ fn generation() -> impl Strategy<Value = u32> {
 }
 
 /// Binds a Pod of a StatefulSet.
-fn bind(id: StatefulSetId, ordinal: u32, generation: u32, pools: Vec<Name>) -> Action {
+fn bind(id: ReservationId, ordinal: u32, generation: u32, pools: Vec<Name>) -> Action {
     let name = format!("{}-{ordinal}", id.name);
     let owner = Owner::Pod(pod(Some((id, ordinal)), name, generation));
     Action::Grant(Grant {

@@ -8,7 +8,7 @@ use holdfast_statemachine::attachment::{Attach, AttachmentId, Detach, PutAgent};
 use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeletePool, Drain, EgressItem, Grant, Kubelet, Labels, Owner,
     OwnerRef, PodOwner, PutEgress, PutNode, PutPool, PutSettings, RangeSpec, ReleaseGrant,
-    ReleaseReservation, Reserve, ReserveSpec, Retention, Selector, StatefulSetId, Subnet, Tenants,
+    ReleaseReservation, ReservationId, Reserve, ReserveSpec, Retention, Selector, Subnet, Tenants,
     Undrain,
 };
 use holdfast_statemachine::row::PodRef;
@@ -118,8 +118,8 @@ pub fn put_egress(n: u8) -> Action {
     })
 }
 
-fn set(n: u8) -> StatefulSetId {
-    StatefulSetId {
+fn set(n: u8) -> ReservationId {
+    ReservationId {
         namespace: name("default"),
         name: text("set-", n),
     }

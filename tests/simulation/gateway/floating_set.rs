@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use holdfast_k8s_selection::PodAddress;
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::{
-    Contiguity, LosePod, OwnerRef, PodOwner, ReleaseGrant, Reserve, ReserveSpec, Retention,
-    StatefulSetId,
+    Contiguity, LosePod, OwnerRef, PodOwner, ReleaseGrant, ReservationId, Reserve, ReserveSpec,
+    Retention,
 };
 use holdfast_statemachine::floating::{Float, LABEL};
 use holdfast_statemachine::{Action, Adopt, Ledger, Name, PoolId};
@@ -114,7 +114,7 @@ impl FloatingSet {
 
 fn build_reservation() -> Reserve {
     Reserve {
-        id: StatefulSetId {
+        id: ReservationId {
             namespace: NAMESPACE.into(),
             name: format!("db@{LABEL}").into(),
         },

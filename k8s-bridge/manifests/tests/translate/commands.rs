@@ -5,7 +5,7 @@ use holdfast_k8s_translate::annotations::FIXED;
 use holdfast_k8s_translate::{member, remains};
 use holdfast_statemachine::command::{
     Contiguity, Grant, Kubelet, Operator, Owner, OwnerRef, PodOwner, RangeSpec, ReleaseGrant,
-    Requirement, Retention, StatefulSetId, Subnet,
+    Requirement, ReservationId, Retention, Subnet,
 };
 use holdfast_statemachine::{Action, Name, PoolKind};
 
@@ -181,7 +181,7 @@ fn a_sets_pod_is_bound_to_the_ordinal_of_its_name() {
             name: "pg-11".into(),
             uid: "db/pg-11".into(),
             ordinal: Some((
-                StatefulSetId {
+                ReservationId {
                     namespace: "db".into(),
                     name: "pg".into(),
                 },
@@ -459,7 +459,7 @@ fn an_external_pool_selects_nodes() {
 
 #[test]
 fn a_pod_found_by_name_is_bound_if_it_may_use_its_ordinals_addresses() {
-    let id = StatefulSetId {
+    let id = ReservationId {
         namespace: "db".into(),
         name: "pg".into(),
     };
@@ -577,7 +577,7 @@ fn a_pod_found_by_name_is_bound_if_it_may_use_its_ordinals_addresses() {
 /// address yet.
 #[test]
 fn a_pod_that_starts_may_use_the_pools_that_its_namespace_named_before() {
-    let id = StatefulSetId {
+    let id = ReservationId {
         namespace: "db".into(),
         name: "pg".into(),
     };

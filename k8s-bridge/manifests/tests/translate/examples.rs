@@ -8,7 +8,7 @@ use holdfast_k8s_objects::{Kind, text};
 use holdfast_k8s_status as status;
 use holdfast_k8s_translate as translate;
 use holdfast_statemachine::command::{
-    Contiguity, PutEgress, PutNode, RaiseRules, Reserve, StatefulSetId,
+    Contiguity, PutEgress, PutNode, RaiseRules, ReservationId, Reserve,
 };
 use holdfast_statemachine::ledger::Holding;
 use holdfast_statemachine::{Action, Applied, Command, Entry, Ledger, Source, rules};
@@ -133,7 +133,7 @@ fn the_examples_come_to_what_their_comments_say() {
     applied(&mut ledger, &examples(), 1);
     let tables = ledger.tables();
     let held = |namespace: &str, name: &str| {
-        let id = StatefulSetId {
+        let id = ReservationId {
             namespace: namespace.into(),
             name: name.into(),
         };
@@ -270,7 +270,7 @@ fn what_the_comments_invite_to_does_what_they_say() {
     let mut ledger = build_ledger();
     applied(&mut ledger, &examples(), 1);
     let first_of = |ledger: &Ledger, namespace: &str, name: &str| {
-        let id = StatefulSetId {
+        let id = ReservationId {
             namespace: namespace.into(),
             name: name.into(),
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_k8s_translate::{declared, deletions};
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Mode};
-use holdfast_statemachine::command::{ObjectId, Owner, PodOwner, StatefulSetId};
+use holdfast_statemachine::command::{ObjectId, Owner, PodOwner, ReservationId};
 use holdfast_statemachine::{Command, Entry, PoolId, PoolKind};
 
 use super::*;
@@ -158,7 +158,7 @@ fn deletions_are_ordered_to_avoid_needless_moves_and_retirements() {
         ),
         (ObjectId::Node("n".into()), uid()),
         (
-            ObjectId::Reservation(StatefulSetId {
+            ObjectId::Reservation(ReservationId {
                 namespace: "db".into(),
                 name: "pg".into(),
             }),
@@ -211,7 +211,7 @@ fn pod_grants_and_adopted_reservations_are_pruned_too() {
         Action::PutPool(put) => put.pool.clone(),
         other => panic!("{other:?}"),
     };
-    let id = StatefulSetId {
+    let id = ReservationId {
         namespace: "db".into(),
         name: "pg".into(),
     };

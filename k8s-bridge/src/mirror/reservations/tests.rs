@@ -12,7 +12,7 @@ use holdfast_k8s_objects::{FIELD_MANAGER, Kind, Object};
 use holdfast_k8s_status::Refusal;
 use holdfast_k8s_translate::{Accepted, translate};
 use holdfast_statemachine::Action;
-use holdfast_statemachine::command::{OwnerRef, ReleaseGrant, ReleaseReservation, StatefulSetId};
+use holdfast_statemachine::command::{OwnerRef, ReleaseGrant, ReleaseReservation, ReservationId};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -50,8 +50,8 @@ fn key() -> Key {
     Key::stateful_set(&id())
 }
 
-fn id() -> StatefulSetId {
-    StatefulSetId {
+fn id() -> ReservationId {
+    ReservationId {
         namespace: "db".into(),
         name: "pg".into(),
     }

@@ -9,7 +9,7 @@ use holdfast_k8s_status::{
 };
 use holdfast_k8s_translate::floating;
 use holdfast_k8s_translate::{ObjectLookup, served_networks};
-use holdfast_statemachine::command::{ObjectId, Retention, StatefulSetId};
+use holdfast_statemachine::command::{ObjectId, ReservationId, Retention};
 use holdfast_statemachine::floating::LABEL;
 use holdfast_statemachine::row::ReservationRow;
 use holdfast_statemachine::{Ledger as Rows, Millis, Mode, Name, PoolId, Revision, Source};
@@ -52,7 +52,7 @@ fn has_unchecked_floating_pod(
     ledger: &TermLedger,
     feedback: &Feedback,
     objects: &Objects,
-    set: &StatefulSetId,
+    set: &ReservationId,
 ) -> bool {
     let ordinals = ledger.read(|rows| {
         let spec = rows
@@ -97,7 +97,7 @@ pub fn build_desired_reservation(
     let ids = ledger.read(|rows| rows.reservations_of(&id));
     let since: Vec<Option<Millis>> = ids.iter().map(|id| waiting_since(ledger, id)).collect();
     let found = ledger.read(|rows| {
-        let shown = |of: &StatefulSetId| {
+        let shown = |of: &ReservationId| {
             rows.tables()
                 .reservations()
                 .get(of)
@@ -209,7 +209,7 @@ fn show_refusal(status: &mut Value, refusal: Refusal, is_known: bool, now: Times
 
 /// In mode `antrea`, the pools of which the ordinals of a StatefulSet have addresses, each with the
 /// revision at which the newest of these was granted.
-fn newest_grant_revisions(rows: &Rows, id: &StatefulSetId) -> BTreeMap<PoolId, Revision> {
+fn newest_grant_revisions(rows: &Rows, id: &ReservationId) -> BTreeMap<PoolId, Revision> {
     let mut granted = BTreeMap::new();
     if is_antrea_mode(rows) {
         let current = rows
@@ -234,7 +234,7 @@ fn is_antrea_mode(rows: &Rows) -> bool {
 
 /// The ledger keeps the row of a StatefulSet that no longer names pools, so a row alone is not
 /// enough.
-fn needs_reservation_object(rows: &Rows, id: &StatefulSetId, row: &ReservationRow) -> bool {
+fn needs_reservation_object(rows: &Rows, id: &ReservationId, row: &ReservationRow) -> bool {
     let names_pools = row.spec.as_ref().is_some_and(|spec| !spec.pools.is_empty());
 
     // The floating IPs that Pods ask for by themselves are not their StatefulSet's: R29.12.
@@ -245,7 +245,7 @@ fn needs_reservation_object(rows: &Rows, id: &StatefulSetId, row: &ReservationRo
 }
 
 /// The time of the entry that first made the reservation wait, if the history goes back that far.
-fn waiting_since(ledger: &TermLedger, id: &StatefulSetId) -> Option<Millis> {
+fn waiting_since(ledger: &TermLedger, id: &ReservationId) -> Option<Millis> {
     let since =
         ledger.read(|rows| Some(rows.tables().reservations().get(id)?.waiting.as_ref()?.0))?;
     ledger

@@ -7,7 +7,7 @@ use holdfast_fake_api::Made;
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_status::left_out;
 use holdfast_statemachine::Action;
-use holdfast_statemachine::command::{ReleaseReservation, StatefulSetId};
+use holdfast_statemachine::command::{ReleaseReservation, ReservationId};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -215,7 +215,7 @@ async fn make_sets_in_a_loop(fixture: &Fixture, seconds: u64) -> u64 {
             &stateful_set_in("loop", &name, 1, 0),
         )]);
         sleep(Duration::from_millis(100)).await;
-        let id = StatefulSetId {
+        let id = ReservationId {
             namespace: "loop".into(),
             name: name.as_str().into(),
         };

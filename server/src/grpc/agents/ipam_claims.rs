@@ -7,7 +7,7 @@ use holdfast_bridge::pods::{PodView, Unserved};
 use holdfast_k8s_objects::launcher::Launcher;
 use holdfast_statemachine::address_user::UserKind;
 use holdfast_statemachine::attachment::{Attach, AttachClaim};
-use holdfast_statemachine::command::{Kubelet, StatefulSetId};
+use holdfast_statemachine::command::{Kubelet, ReservationId};
 use holdfast_statemachine::{Action, Ledger, Name};
 
 /// The interface of the Pod network, whose IP a guest does not see under KubeVirt's masquerade
@@ -35,7 +35,7 @@ impl VmInterface {
         let Some(claim) = &self.claim else {
             return self.check_not_migrating(pods, attach).map(|()| None);
         };
-        let held = ledger.claim_addresses(&StatefulSetId::for_claim(&attach.pod.namespace, claim));
+        let held = ledger.claim_addresses(&ReservationId::for_claim(&attach.pod.namespace, claim));
         if self.in_use
             && !attach
                 .addresses

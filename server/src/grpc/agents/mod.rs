@@ -22,7 +22,7 @@ use holdfast_k8s_objects::static_pod::runtime_uid;
 use holdfast_k8s_translate::annotations;
 use holdfast_raft::Node;
 use holdfast_statemachine::attachment::{Attach, DeleteAgent, Detach, PutAgent};
-use holdfast_statemachine::command::StatefulSetId;
+use holdfast_statemachine::command::ReservationId;
 use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, SetAside, SetAsideReason};
 use holdfast_statemachine::{
     Action, Barred, Command, Ledger, Mode, Name, Rejection, Source, Waiting,
@@ -81,7 +81,7 @@ impl AgentCall {
 #[derive(Default)]
 struct PodFacts {
     /// The reservations in which the bridge must bind the Pod first.
-    reservations: Vec<StatefulSetId>,
+    reservations: Vec<ReservationId>,
     vm: VmInterface,
     identity: Option<PodIdentity>,
     /// The recorded addresses of a restored Pod that are not set aside yet.
@@ -547,7 +547,7 @@ impl AgentService {
 
             // An unbound Pod would get an IP of its own instead of its ordinal's.
             let is_unbound =
-                |id: &StatefulSetId| !self.node.read(|ledger| ledger.is_bound_in(id, &pod.uid));
+                |id: &ReservationId| !self.node.read(|ledger| ledger.is_bound_in(id, &pod.uid));
             let unattached = if facts.reservations.iter().any(is_unbound) {
                 AttachError::NotYet(format!(
                     "Pod {}/{} is not bound to its ordinal yet",

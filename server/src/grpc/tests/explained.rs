@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use holdfast_api::{ClientError, v1};
 use holdfast_statemachine::command::{
     DeletePool, EgressItem, Grant, Observe, Observed, Owner, OwnerRef, PodOwner, PoolOptions,
-    PutEgress, PutPool, RaiseRules, RangeSpec, ReleaseGrant, ReleaseReservation, Reserve,
-    ReserveSpec, Retention, StatefulSetId,
+    PutEgress, PutPool, RaiseRules, RangeSpec, ReleaseGrant, ReleaseReservation, ReservationId,
+    Reserve, ReserveSpec, Retention,
 };
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::outcome::Ineligible;
@@ -20,14 +20,14 @@ use super::{egress, explain, external_pool, grant, ip_pool, node, reserve};
 use crate::grpc::explain::ExplainQuery;
 use crate::grpc::{Replica, views};
 
-fn pod(name: &str, ordinal: Option<(StatefulSetId, u32)>, pool: &str) -> Action {
+fn pod(name: &str, ordinal: Option<(ReservationId, u32)>, pool: &str) -> Action {
     pod_in("default", name, ordinal, pool)
 }
 
 fn pod_in(
     namespace: &str,
     name: &str,
-    ordinal: Option<(StatefulSetId, u32)>,
+    ordinal: Option<(ReservationId, u32)>,
     pool: &str,
 ) -> Action {
     let owner = Owner::Pod(PodOwner {
@@ -46,7 +46,7 @@ fn pod_in(
 }
 
 async fn fill(served: &TestServer) {
-    let set = StatefulSetId {
+    let set = ReservationId {
         namespace: "default".into(),
         name: "web".into(),
     };
@@ -280,8 +280,8 @@ fn reserve_with(
     Action::Reserve(reserve)
 }
 
-fn set(name: &str) -> StatefulSetId {
-    StatefulSetId {
+fn set(name: &str) -> ReservationId {
+    ReservationId {
         namespace: "default".into(),
         name: name.into(),
     }

@@ -13,7 +13,7 @@ mod watching;
 use holdfast_api::v1;
 use holdfast_statemachine::command::{
     Contiguity, EgressItem, Grant, Kubelet, Labels, Owner, PutEgress, PutNode, PutPool, RangeSpec,
-    Reserve, ReserveSpec, Retention, StatefulSetId, Subnet, Tenants,
+    ReservationId, Reserve, ReserveSpec, Retention, Subnet, Tenants,
 };
 use holdfast_statemachine::{Action, PoolId, PoolKind};
 
@@ -81,7 +81,7 @@ fn grant(owner: &str, pool: &str) -> Action {
 
 pub(super) fn reserve(name: &str, replicas: u32, pool: &str) -> Action {
     Action::Reserve(Reserve {
-        id: StatefulSetId {
+        id: ReservationId {
             namespace: "default".into(),
             name: name.into(),
         },

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use holdfast_api::{ClientError, v1};
 use holdfast_statemachine::command::{
-    Grant, Owner, PodOwner, Reserve, ReserveSpec, Retention, StatefulSetId,
+    Grant, Owner, PodOwner, ReservationId, Reserve, ReserveSpec, Retention,
 };
 use holdfast_statemachine::{Action, Key, Ledger, PoolKind, Row};
 use tonic::transport::{Channel, Endpoint};
@@ -196,7 +196,7 @@ async fn a_reservation_is_returned_whole_or_paginated() {
 #[tokio::test]
 async fn ordinals_of_a_previous_stateful_set_show_their_retention_rule() {
     let served = TestServer::start().await;
-    let set = StatefulSetId {
+    let set = ReservationId {
         namespace: "default".into(),
         name: "web".into(),
     };

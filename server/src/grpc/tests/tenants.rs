@@ -3,16 +3,16 @@
 use holdfast_api::v1;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::command::{
-    Grant, Owner, OwnerRef, PodOwner, PutPool, ReleaseGrant, ReleaseReservation, Reserve,
-    ReserveSpec, Retention, StatefulSetId, Tenants,
+    Grant, Owner, OwnerRef, PodOwner, PutPool, ReleaseGrant, ReleaseReservation, ReservationId,
+    Reserve, ReserveSpec, Retention, Tenants,
 };
 use holdfast_statemachine::row::PoolKind;
 
 use super::mock_replica::TestServer;
 use super::{explain, ip_pool, reserve};
 
-fn web() -> StatefulSetId {
-    StatefulSetId {
+fn web() -> ReservationId {
+    ReservationId {
         namespace: "default".into(),
         name: "web".into(),
     }

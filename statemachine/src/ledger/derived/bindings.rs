@@ -4,12 +4,12 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::Tables;
 use crate::holder::PodRef;
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 use crate::packed::PackedMap;
 use crate::row::BoundPod;
 
 /// An ordinal of a reservation.
-pub(in crate::ledger) type Ordinal = (StatefulSetId, u32);
+pub(in crate::ledger) type Ordinal = (ReservationId, u32);
 
 /// The ordinals of Pods, by UID and by name.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -73,7 +73,7 @@ impl Bindings {
     ) -> Option<Ordinal> {
         let parsed = parse_statefulset_pod_name(name).map(|(set, n)| {
             (
-                StatefulSetId {
+                ReservationId {
                     namespace: namespace.into(),
                     name: set.into(),
                 },
@@ -139,7 +139,7 @@ mod tests {
 
     fn at(ordinal: u32) -> Ordinal {
         (
-            StatefulSetId {
+            ReservationId {
                 namespace: "default".into(),
                 name: "db".into(),
             },

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use super::runs::{Block, Runs};
 use crate::holder::Holder;
-use crate::object::StatefulSetId;
+use crate::object::ReservationId;
 use crate::packed::{PackedSet, pack_enum};
 use crate::sets::remove_from;
 use crate::{Family, Name};
@@ -13,7 +13,7 @@ use crate::{Family, Name};
 /// An owner of addresses: R4.4.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::ledger) enum OwnerKey {
-    Reservation(StatefulSetId),
+    Reservation(ReservationId),
     Named(Name),
     Pod(Name, Name),
     Egress(Name),
@@ -56,7 +56,7 @@ fn addresses_of(all: &ByOwner, owner: OwnerKey) -> impl Iterator<Item = IpAddr> 
 /// The allocated addresses by holder, and the cooling ones by previous holder.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct Holders {
-    reservations: BTreeMap<StatefulSetId, Holdings>,
+    reservations: BTreeMap<ReservationId, Holdings>,
     /// The addresses of named owners and of Pods outside reservations. An Egress has its addresses
     /// in its row, and observed ones are found by pool.
     owners: ByOwner,
@@ -65,7 +65,7 @@ pub(in crate::ledger) struct Holders {
 
 impl Holders {
     /// `None` if the reservation holds nothing.
-    pub(in crate::ledger) fn reservation_holdings(&self, id: &StatefulSetId) -> Option<&Holdings> {
+    pub(in crate::ledger) fn reservation_holdings(&self, id: &ReservationId) -> Option<&Holdings> {
         self.reservations.get(id)
     }
 
@@ -111,7 +111,7 @@ impl Holders {
     /// The addresses in cool-down that a StatefulSet held on any network.
     pub(in crate::ledger) fn cooling_addresses_of_set<'a>(
         &'a self,
-        set: &'a StatefulSetId,
+        set: &'a ReservationId,
     ) -> impl Iterator<Item = IpAddr> + 'a {
         let on_networks = self
             .cooling

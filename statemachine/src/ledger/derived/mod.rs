@@ -25,7 +25,7 @@ use crate::address_user::AddressUser;
 use crate::attachment::AttachmentId;
 use crate::holder::Holder;
 use crate::kinds::Kind;
-use crate::object::{PoolId, PoolKind, StatefulSetId};
+use crate::object::{PoolId, PoolKind, ReservationId};
 use crate::packed::{PackedSet, pack_enum};
 use crate::row::{EgressItemRow, PoolUser, ReservationRow};
 use crate::scheduler::{AddressInput, NodeInput, Scheduler};
@@ -67,7 +67,7 @@ pub(super) struct Derived {
     pub(super) deadlines: PackedSet<(Millis, Deadline)>,
     pub(super) pool_users: PoolUsers,
     /// Reservations with work that entries left to the next.
-    pub(super) pending: BTreeSet<(Revision, StatefulSetId)>,
+    pub(super) pending: BTreeSet<(Revision, ReservationId)>,
     /// Pools with work that entries left to the next.
     pub(super) pool_works: BTreeSet<(Revision, PoolId)>,
     /// The pending requests.
@@ -80,7 +80,7 @@ pub(super) struct Derived {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Deadline {
     /// The retention of an ordinal.
-    Retention(StatefulSetId, u32),
+    Retention(ReservationId, u32),
     /// The cooling of an address.
     CoolDown(IpAddr),
     /// The last lost Pod that may run with an address.
@@ -90,7 +90,7 @@ pub(super) enum Deadline {
     /// The memory of an address.
     Remembered(IpAddr),
     /// The mark of a displaced owner.
-    Displaced(StatefulSetId),
+    Displaced(ReservationId),
 }
 
 pack_enum!(Deadline {
@@ -254,7 +254,7 @@ impl Derived {
     }
 
     /// Updates the headroom after a reservation's blocks.
-    fn update_headroom(&mut self, tables: &Tables, id: &StatefulSetId, families: &[Family]) {
+    fn update_headroom(&mut self, tables: &Tables, id: &ReservationId, families: &[Family]) {
         match tables.reservations().get(id) {
             Some(row) => self.update_headroom_from_row(tables, id, row, families),
             None => families
@@ -266,7 +266,7 @@ impl Derived {
     fn update_headroom_from_row(
         &mut self,
         tables: &Tables,
-        id: &StatefulSetId,
+        id: &ReservationId,
         row: &ReservationRow,
         families: &[Family],
     ) {
@@ -281,7 +281,7 @@ impl Derived {
     fn compute_headroom_tail(
         &self,
         tables: &Tables,
-        id: &StatefulSetId,
+        id: &ReservationId,
         row: &ReservationRow,
         family: Family,
     ) -> Option<Tail> {
@@ -354,7 +354,7 @@ impl Derived {
     }
 
     /// Has a pending reservation retried, because its needs may have changed.
-    fn requeue_reservation(&mut self, tables: &Tables, id: &StatefulSetId) {
+    fn requeue_reservation(&mut self, tables: &Tables, id: &ReservationId) {
         tables
             .reservations()
             .get(id)

@@ -6,14 +6,14 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use super::holders::LOWEST;
-use crate::command::StatefulSetId;
+use crate::command::ReservationId;
 use crate::packed::PackedSet;
 use crate::row::{CoolingRow, Holder, RememberedRow, SetAsideReason};
 use crate::{Millis, Name, PoolId};
 
 /// The Namespace and name of a static owner, without its network, and its ordinal or 0. Owners of
 /// different kinds may share them.
-pub(in crate::ledger) fn locate_owner(owner: &Holder) -> (StatefulSetId, u32) {
+pub(in crate::ledger) fn locate_owner(owner: &Holder) -> (ReservationId, u32) {
     let (name, ordinal) = match owner {
         Holder::Ordinal { id, ordinal, .. } => (id.set_name().into(), *ordinal),
         Holder::Pod { pod, .. } => (pod.name.clone(), 0),
@@ -22,7 +22,7 @@ pub(in crate::ledger) fn locate_owner(owner: &Holder) -> (StatefulSetId, u32) {
         }
     };
     (
-        StatefulSetId {
+        ReservationId {
             namespace: namespace_of(owner),
             name,
         },
@@ -75,7 +75,7 @@ impl<K: Ord + Clone> Counts<K> {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::ledger) struct PreviousOwners {
-    remembered_by_owner: PackedSet<((StatefulSetId, u32), IpAddr)>,
+    remembered_by_owner: PackedSet<((ReservationId, u32), IpAddr)>,
     remembered_by_age: PackedSet<((Name, Millis), IpAddr)>,
     pub(in crate::ledger) remembered_per_namespace: Counts<Name>,
     recorded: PackedSet<(Name, IpAddr)>,
@@ -89,7 +89,7 @@ impl PreviousOwners {
     /// The addresses that are remembered under this name of [`locate_owner`], by ordinal.
     pub(in crate::ledger) fn list_remembered(
         &self,
-        id: StatefulSetId,
+        id: ReservationId,
         ordinals: RangeInclusive<u32>,
     ) -> impl Iterator<Item = IpAddr> {
         self.remembered_by_owner
@@ -134,7 +134,7 @@ impl PreviousOwners {
     }
 
     /// Adds or removes a displaced owner.
-    pub(super) fn index_displaced(&mut self, id: &StatefulSetId, is_added: bool) {
+    pub(super) fn index_displaced(&mut self, id: &ReservationId, is_added: bool) {
         self.records_per_namespace.count(&id.namespace, is_added);
     }
 

@@ -8,7 +8,7 @@ use super::{Deadline, Derive, Derived};
 use crate::attachment::AttachmentId;
 use crate::floating::FloatingRow;
 use crate::holder::Holder;
-use crate::object::{PoolId, PoolKind, StatefulSetId};
+use crate::object::{PoolId, PoolKind, ReservationId};
 use crate::ports::PortsRow;
 use crate::row::{
     AdoptionRow, AgentRow, AllocationOrder, AttachmentRow, ConfirmedRow, CoolingRow, DisplacedRow,
@@ -239,7 +239,7 @@ impl Derive for PoolWork {
 }
 
 /// The reservation whose ordinal holds a grant.
-fn reservation_of(grant: &GrantRow) -> Option<&StatefulSetId> {
+fn reservation_of(grant: &GrantRow) -> Option<&ReservationId> {
     match &grant.holder {
         Holder::Ordinal { id, .. } => Some(id),
         _ => None,
@@ -414,7 +414,7 @@ impl Derive for DisplacedRow {
     fn update_indexes(
         derived: &mut Derived,
         _: &Tables,
-        id: &StatefulSetId,
+        id: &ReservationId,
         old: Option<&Self>,
         new: Option<&Self>,
     ) {
@@ -529,7 +529,7 @@ impl Derive for ReservationRow {
     fn update_indexes(
         derived: &mut Derived,
         tables: &Tables,
-        id: &StatefulSetId,
+        id: &ReservationId,
         old: Option<&ReservationRow>,
         new: Option<&ReservationRow>,
     ) {
@@ -577,7 +577,7 @@ impl Derive for OrdinalRow {
     fn update_indexes(
         derived: &mut Derived,
         _: &Tables,
-        key: &(StatefulSetId, u32),
+        key: &(ReservationId, u32),
         old: Option<&OrdinalRow>,
         new: Option<&OrdinalRow>,
     ) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::free_space::FreeSpace;
-use crate::object::{PoolId, StatefulSetId};
+use crate::object::{PoolId, ReservationId};
 use crate::row::CoolingRow;
 use crate::row::RememberedRow;
 use crate::sets::{insert_into, remove_from};
@@ -23,7 +23,7 @@ pub(in crate::ledger) struct Spaces {
     /// Held addresses outside the ranges in effect of their pool. They belong to its retired row.
     retired_addresses: BTreeMap<PoolId, BTreeSet<IpAddr>>,
     /// The ends of blocks that want headroom after them, by reservation and family.
-    tails: BTreeMap<(StatefulSetId, Family), Tail>,
+    tails: BTreeMap<(ReservationId, Family), Tail>,
 }
 
 /// The end of a block that wants headroom.
@@ -96,13 +96,13 @@ impl Spaces {
     }
 
     /// The headroom of a reservation in a family.
-    pub(in crate::ledger) fn headroom(&self, id: &StatefulSetId, family: Family) -> Option<Range> {
+    pub(in crate::ledger) fn headroom(&self, id: &ReservationId, family: Family) -> Option<Range> {
         let tail = self.tails.get(&(id.clone(), family))?;
         self.pools.get(&tail.pool)?.headroom_behind(tail.last)
     }
 
     /// The last addresses of a reservation's blocks that want headroom after them.
-    pub(in crate::ledger) fn tails_of(&self, id: &StatefulSetId) -> Vec<IpAddr> {
+    pub(in crate::ledger) fn tails_of(&self, id: &ReservationId) -> Vec<IpAddr> {
         let of = |family: &Family| self.tails.get(&(id.clone(), *family)).map(|tail| tail.last);
         Family::ALL.iter().filter_map(of).collect()
     }
@@ -159,7 +159,7 @@ impl Spaces {
     }
 
     /// Moves or removes the headroom of a reservation's block.
-    pub(super) fn set_tail(&mut self, id: &StatefulSetId, family: Family, tail: Option<Tail>) {
+    pub(super) fn set_tail(&mut self, id: &ReservationId, family: Family, tail: Option<Tail>) {
         let key = (id.clone(), family);
         let old = match (&tail, self.tails.get_mut(&key)) {
             (None, None) => return,

@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use super::holders::LOWEST;
 use crate::Family;
 use crate::holder::Holder;
-use crate::object::{PoolId, StatefulSetId};
+use crate::object::{PoolId, ReservationId};
 use crate::row::GrantRow;
 
 /// The superseded addresses by reservation, family and pool. No map or group is empty.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(in crate::ledger) struct Superseded(BTreeMap<StatefulSetId, BTreeMap<(Family, PoolId), Group>>);
+pub(in crate::ledger) struct Superseded(BTreeMap<ReservationId, BTreeMap<(Family, PoolId), Group>>);
 
 #[derive(Clone, Debug, Default)]
 struct Group {
@@ -41,7 +41,7 @@ impl Superseded {
     /// one ended, so replacing all Pods, in any order, takes one pass over the addresses in all.
     pub(in crate::ledger) fn search(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         mut is_used: impl FnMut(IpAddr) -> bool,
     ) -> Search {
         let mut search = Search::default();
@@ -58,7 +58,7 @@ impl Superseded {
     }
 
     /// Lets the next search begin at the addresses that this one found in use.
-    pub(in crate::ledger) fn resume_after(&mut self, id: &StatefulSetId, search: &Search) {
+    pub(in crate::ledger) fn resume_after(&mut self, id: &ReservationId, search: &Search) {
         let groups = self
             .0
             .get_mut(id)
@@ -100,7 +100,7 @@ impl Superseded {
 #[test]
 fn replacing_all_pods_in_any_order_tests_each_address_a_few_times() {
     const PODS: u32 = 1_000;
-    let id = StatefulSetId {
+    let id = ReservationId {
         namespace: "n".into(),
         name: "s".into(),
     };

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use super::shares::NamespaceUsage;
 use super::spaces::Spaces;
-use crate::object::{PoolId, StatefulSetId};
+use crate::object::{PoolId, ReservationId};
 use crate::sets::{insert_into, remove_from};
 use crate::{Name, Revision};
 
@@ -18,7 +18,7 @@ use crate::{Name, Revision};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::ledger) enum Waiter {
     Pool(PoolId),
-    Reservation(StatefulSetId),
+    Reservation(ReservationId),
     /// An Egress, and the position of the item.
     Item(Name, u32),
 }

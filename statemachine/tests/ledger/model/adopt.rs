@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Conflict, ConflictReason, Mode};
 use holdfast_statemachine::command::{
-    Extended, Grant, ObjectId, Owner, PodOwner, PutEgress, Retention, StatefulSetId,
+    Extended, Grant, ObjectId, Owner, PodOwner, PutEgress, ReservationId, Retention,
 };
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::ports::PortsRow;
@@ -536,7 +536,7 @@ impl Model {
         &mut self,
         source: &Source,
         (pool, address): (&PoolId, IpAddr),
-        (id, uid, ordinal): (&StatefulSetId, &Name, u32),
+        (id, uid, ordinal): (&ReservationId, &Name, u32),
     ) {
         self.take(
             address,

@@ -7,7 +7,7 @@ use holdfast_statemachine::attachment::{
     AgentRow, Attach, AttachClaim, AttachmentId, AttachmentRow, DeleteAgent, Detach,
     InterfaceAddress, PutAgent,
 };
-use holdfast_statemachine::command::{Grant, Kubelet, Owner, PodOwner, StatefulSetId};
+use holdfast_statemachine::command::{Grant, Kubelet, Owner, PodOwner, ReservationId};
 use holdfast_statemachine::row::{Holder, PodRef, Stamp};
 use holdfast_statemachine::{
     Event, Family, Name, Outcome, PoolId, PoolKind, Rejection, Source, Withheld,
@@ -294,7 +294,7 @@ impl Model {
     ) -> Result<Vec<InterfaceAddress>, Rejection> {
         let attach = &command.attach;
         let pools = self.known_pools(&command.attach)?;
-        let id = StatefulSetId {
+        let id = ReservationId {
             namespace: attach.pod.namespace.clone(),
             name: format!("ipamclaim:{}", command.claim).into(),
         };
@@ -503,7 +503,7 @@ impl Model {
     /// The address that a bound Pod uses or, if that is retired, its ordinal's current one: R21.21.
     fn reserved_address(
         &self,
-        (id, ordinal): &(StatefulSetId, u32),
+        (id, ordinal): &(ReservationId, u32),
         family: Family,
     ) -> Option<IpAddr> {
         let is_given = |address: &IpAddr| self.gives(&self.pool_of(*address), *address);
@@ -516,7 +516,7 @@ impl Model {
     /// A bound Pod gets no new address while its ordinal is still due one: R21.13.
     fn refuse_unreserved(
         &self,
-        at: (StatefulSetId, u32),
+        at: (ReservationId, u32),
         pools: &[PoolId],
         family: Family,
     ) -> Result<(), Rejection> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use holdfast_statemachine::attachment::AttachmentId;
-use holdfast_statemachine::command::{ObjectId, Retention, StatefulSetId};
+use holdfast_statemachine::command::{ObjectId, ReservationId, Retention};
 use holdfast_statemachine::row::Pending;
 use holdfast_statemachine::{Cause, Millis, Name, PoolId, Revision, Waiting};
 
@@ -13,12 +13,12 @@ use super::Model;
 /// A deadline that has passed: R1.9.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Passed {
-    Retention(StatefulSetId, u32),
+    Retention(ReservationId, u32),
     CoolDown(IpAddr),
     LostPods(IpAddr),
     Attachment(AttachmentId),
     Remembered(IpAddr),
-    Displaced(StatefulSetId),
+    Displaced(ReservationId),
 }
 
 impl Model {
@@ -88,7 +88,7 @@ impl Model {
     }
 
     /// Releases an ordinal whose retention has expired, unless it is desired again: R6.11, R6.12.
-    fn end_retention(&mut self, id: &StatefulSetId, ordinal: u32) {
+    fn end_retention(&mut self, id: &ReservationId, ordinal: u32) {
         if Model::is_wanted(self.spec(id).as_ref(), ordinal) {
             self.retain(id, ordinal, None);
         } else {
@@ -229,7 +229,7 @@ impl Model {
 
     /// A waiting reservation is reconciled if it is satisfiable, or has only been deferred: R8.2,
     /// R8.6.
-    fn reservation_goes_on(&mut self, id: &StatefulSetId) -> bool {
+    fn reservation_goes_on(&mut self, id: &ReservationId) -> bool {
         let passes = |waiting: &Waiting| matches!(waiting, Waiting::Queued | Waiting::NotAdopted);
         let waiting = self.reservations[id].waiting.clone();
         let goes =
@@ -254,7 +254,7 @@ impl Model {
 
     /// Begins work with or without planning: R18.12, R18.13, R18.14, R18.15. `left` is the rule of
     /// a takeover.
-    pub(super) fn begin_work(&mut self, id: &StatefulSetId, plan: bool, left: Option<Retention>) {
+    pub(super) fn begin_work(&mut self, id: &ReservationId, plan: bool, left: Option<Retention>) {
         let revision = self.clock.revision;
         let row = self.reservations.get_mut(id).expect("it is there");
         row.pending = Some(match row.pending {
@@ -276,7 +276,7 @@ impl Model {
 
     /// Continues the reconcile of a reservation, as far as the budget allows: R5.9, R18.16 to
     /// R18.18, R18.21 to R18.23, R6.3, R18.3.
-    fn continue_work(&mut self, id: &StatefulSetId) {
+    fn continue_work(&mut self, id: &ReservationId) {
         if self.is_spent() {
             return;
         }

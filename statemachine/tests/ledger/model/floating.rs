@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, StatefulSetId};
+use holdfast_statemachine::command::{Grant, ObjectId, Owner, PodOwner, ReservationId};
 use holdfast_statemachine::floating::{Float, FloatingPlacement};
 use holdfast_statemachine::row::{Holder, PodRef, RunningRow};
 use holdfast_statemachine::{
@@ -156,7 +156,7 @@ impl Model {
         }
     }
 
-    fn floating_ordinal(&self, uid: &Name) -> Option<(StatefulSetId, u32)> {
+    fn floating_ordinal(&self, uid: &Name) -> Option<(ReservationId, u32)> {
         let all = self.all_bound_where(|bound| bound.pod.uid == *uid);
         all.into_iter().find(|(id, _)| id.is_floating())
     }
@@ -180,7 +180,7 @@ impl Model {
     }
 
     /// Pins an address of its ordinal to a Pod, without an event: R29.10.
-    pub(super) fn pin_silently(&mut self, at: (StatefulSetId, u32), uid: &Name, address: IpAddr) {
+    pub(super) fn pin_silently(&mut self, at: (ReservationId, u32), uid: &Name, address: IpAddr) {
         let old = self.running.remove(&at).filter(|row| row.uid == *uid);
         let mut addresses = old.map_or_default(|row| row.addresses);
         addresses.retain(|other| Family::of(*other) != Family::of(address));

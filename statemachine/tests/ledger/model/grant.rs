@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::command::{
     DeleteEgress, DeleteNode, DeletePool, Gone, Grant, Labels, ObjectId, Owner, OwnerRef, PodOwner,
-    ReleaseGrant, ReleaseReservation, StatefulSetId, Sweep,
+    ReleaseGrant, ReleaseReservation, ReservationId, Sweep,
 };
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{BoundPod, Holder};
@@ -133,7 +133,7 @@ impl Model {
         &self,
         source: &Source,
         pod: &PodOwner,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
     ) -> Result<(), Rejection> {
         self.may_end_former(

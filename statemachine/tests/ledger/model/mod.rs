@@ -37,7 +37,7 @@ use std::net::IpAddr;
 use holdfast_statemachine::address_user::{AddressUser, NamedAddresses, UserKind};
 use holdfast_statemachine::adopt::Adopt;
 use holdfast_statemachine::attachment::{AgentRow, AttachmentId, AttachmentRow};
-use holdfast_statemachine::command::{Extended, ObjectId, StatefulSetId};
+use holdfast_statemachine::command::{Extended, ObjectId, ReservationId};
 use holdfast_statemachine::floating::FloatingRow;
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::ports::PortsRow;
@@ -72,8 +72,8 @@ pub struct Model {
     retired: BTreeMap<PoolId, RetiredRow>,
     grants: BTreeMap<IpAddr, GrantRow>,
     cooling: BTreeMap<IpAddr, CoolingRow>,
-    reservations: BTreeMap<StatefulSetId, ReservationRow>,
-    ordinals: BTreeMap<(StatefulSetId, u32), OrdinalRow>,
+    reservations: BTreeMap<ReservationId, ReservationRow>,
+    ordinals: BTreeMap<(ReservationId, u32), OrdinalRow>,
     egresses: BTreeMap<Name, EgressRow>,
     rests: BTreeMap<Name, EgressRest>,
     placements: BTreeMap<IpAddr, PlacementRow>,
@@ -91,7 +91,7 @@ pub struct Model {
     ports: BTreeMap<IpAddr, PortsRow>,
     pool_exclusions: BTreeMap<PoolId, PoolExclusions>,
     node_addresses: BTreeMap<Name, NodeAddresses>,
-    running: BTreeMap<(StatefulSetId, u32), RunningRow>,
+    running: BTreeMap<(ReservationId, u32), RunningRow>,
     spreads: BTreeSet<Name>,
     identities: BTreeMap<IpAddr, IdentityRow>,
     named: BTreeMap<AddressUser, NamedAddresses>,
@@ -100,7 +100,7 @@ pub struct Model {
     pool_options: BTreeMap<PoolId, PoolOptions>,
     reasons: BTreeMap<IpAddr, SetAsideReason>,
     remembered: BTreeMap<IpAddr, RememberedRow>,
-    displaced: BTreeMap<StatefulSetId, DisplacedRow>,
+    displaced: BTreeMap<ReservationId, DisplacedRow>,
     floating: BTreeMap<Name, FloatingRow>,
     /// The log index of the entry being applied.
     index: u64,
@@ -778,7 +778,7 @@ impl Model {
         }
     }
 
-    fn stamp_ordinal(&mut self, id: &StatefulSetId, ordinal: u32, stamp: Stamp) {
+    fn stamp_ordinal(&mut self, id: &ReservationId, ordinal: u32, stamp: Stamp) {
         if let Some(row) = self.ordinals.get_mut(&(id.clone(), ordinal)) {
             row.stamp = stamp;
         }

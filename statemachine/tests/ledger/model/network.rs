@@ -2,14 +2,14 @@
 
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy, Mode};
 use holdfast_statemachine::attachment::Attach;
-use holdfast_statemachine::command::{Owner, PodOwner, StatefulSetId};
+use holdfast_statemachine::command::{Owner, PodOwner, ReservationId};
 use holdfast_statemachine::row::{BoundPod, Holder};
 use holdfast_statemachine::{Family, Name, Source};
 
 use super::Model;
 
 /// Whether two reservations belong to one StatefulSet: R24.1.
-fn are_siblings(a: &StatefulSetId, b: &StatefulSetId) -> bool {
+fn are_siblings(a: &ReservationId, b: &ReservationId) -> bool {
     a.namespace == b.namespace && a.name.split('@').next() == b.name.split('@').next()
 }
 
@@ -18,14 +18,14 @@ impl Model {
     pub(super) fn all_bound_where(
         &self,
         fits: impl Fn(&BoundPod) -> bool,
-    ) -> Vec<(StatefulSetId, u32)> {
+    ) -> Vec<(ReservationId, u32)> {
         let rows = self.ordinals.iter();
         rows.filter(|(_, row)| row.pod.as_ref().is_some_and(&fits))
             .map(|(key, _)| key.clone())
             .collect()
     }
 
-    pub(super) fn binding(&self, at: &(StatefulSetId, u32)) -> &BoundPod {
+    pub(super) fn binding(&self, at: &(ReservationId, u32)) -> &BoundPod {
         self.ordinals[at]
             .pod
             .as_ref()
@@ -37,7 +37,7 @@ impl Model {
         &self,
         source: &Source,
         pod: &PodOwner,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
     ) -> bool {
         self.all_bound_where(|bound| bound.pod.uid == pod.uid)
@@ -55,7 +55,7 @@ impl Model {
     }
 
     /// The bindings that serve an Attach, in order: R24.4, R24.5.
-    pub(super) fn serving(&self, attach: &Attach) -> Vec<(StatefulSetId, u32)> {
+    pub(super) fn serving(&self, attach: &Attach) -> Vec<(ReservationId, u32)> {
         let mut all = self.all_bound_where(|bound| bound.pod.uid == attach.pod.uid);
         all.retain(|(id, _)| !id.is_floating());
         if self.clock.rules < 2 {
@@ -104,7 +104,7 @@ impl Model {
         &mut self,
         source: &Source,
         pod: &PodOwner,
-        (id, ordinal): (&StatefulSetId, u32),
+        (id, ordinal): (&ReservationId, u32),
         pools: &[Name],
     ) -> bool {
         let is_new = self.clock.rules >= 2 && !self.ordinals.contains_key(&(id.clone(), ordinal));

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::address::offset;
 use holdfast_statemachine::address_user::UserKind;
-use holdfast_statemachine::command::{ReserveSpec, StatefulSetId};
+use holdfast_statemachine::command::{ReservationId, ReserveSpec};
 use holdfast_statemachine::row::{
     AllocationOrder, CoolingRow, DisplacedRow, Holder, PodRef, RememberedRow, SetAsideReason,
 };
@@ -32,13 +32,13 @@ pub fn succeeds(former: &Holder, owner: &Holder, identity: Option<&Name>) -> boo
     }
 }
 
-fn displaced_key(owner: &Holder, identity: Option<&Name>) -> Option<StatefulSetId> {
+fn displaced_key(owner: &Holder, identity: Option<&Name>) -> Option<ReservationId> {
     let name = match owner {
         Holder::Ordinal { id, .. } => id.set_name().into(),
         Holder::Pod { pod, .. } => identity.unwrap_or(&pod.name).clone(),
         _ => return None,
     };
-    Some(StatefulSetId {
+    Some(ReservationId {
         namespace: owner.namespace()?.clone(),
         name,
     })

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_statemachine::address::offset;
-use holdfast_statemachine::command::{Contiguity, ObjectId, ReserveSpec, Retention, StatefulSetId};
+use holdfast_statemachine::command::{Contiguity, ObjectId, ReservationId, ReserveSpec, Retention};
 use holdfast_statemachine::row::{Holder, Retained};
 use holdfast_statemachine::{Event, Family, PoolId, Waiting};
 
@@ -22,7 +22,7 @@ pub(super) struct Served {
     pub stopped: bool,
 }
 
-fn holder(id: &StatefulSetId, ordinal: u32, former: bool) -> Holder {
+fn holder(id: &ReservationId, ordinal: u32, former: bool) -> Holder {
     Holder::Ordinal {
         id: id.clone(),
         ordinal,
@@ -41,7 +41,7 @@ fn fixed(spec: &ReserveSpec, family: Family) -> Vec<IpAddr> {
 
 impl Model {
     /// What follows from a bind or an unbind: R7.4, R18.6.
-    pub(super) fn work_on_ordinal(&mut self, id: &StatefulSetId, ordinal: u32) {
+    pub(super) fn work_on_ordinal(&mut self, id: &ReservationId, ordinal: u32) {
         self.free_former(id);
         let pending = self.reservations.get(id).and_then(|row| row.pending);
         let left = pending
@@ -52,7 +52,7 @@ impl Model {
     }
 
     /// Whether a waiting reservation can be met now: R8.3.
-    pub(super) fn can_be_met(&self, id: &StatefulSetId) -> bool {
+    pub(super) fn can_be_met(&self, id: &ReservationId) -> bool {
         let mut trial = self.clone();
         while !trial.restore_former(id) {
             trial.spent = 0;
@@ -66,7 +66,7 @@ impl Model {
         served.waiting.iter().all(is_missing) && (waits_for_else || served.count > 0)
     }
 
-    pub(super) fn spec(&self, id: &StatefulSetId) -> Option<ReserveSpec> {
+    pub(super) fn spec(&self, id: &ReservationId) -> Option<ReserveSpec> {
         self.reservations[id].spec.clone()
     }
 
@@ -74,7 +74,7 @@ impl Model {
     /// R5.10.
     pub(super) fn is_right(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         spec: &ReserveSpec,
         ordinal: u32,
         address: IpAddr,
@@ -90,7 +90,7 @@ impl Model {
     }
 
     /// R5.11 to R5.13. `false` if the budget was spent before the last exchange: R18.17.
-    pub(super) fn restore_former(&mut self, id: &StatefulSetId) -> bool {
+    pub(super) fn restore_former(&mut self, id: &ReservationId) -> bool {
         let Some(spec) = self.spec(id) else {
             return true;
         };
@@ -133,7 +133,7 @@ impl Model {
     }
 
     /// Plans and grants: R5.15 to R5.19, R5.27, R18.17.
-    pub(super) fn serve(&mut self, id: &StatefulSetId) -> Served {
+    pub(super) fn serve(&mut self, id: &ReservationId) -> Served {
         let nothing = Served {
             count: 0,
             waiting: Vec::new(),
@@ -252,7 +252,7 @@ impl Model {
 
     /// How many grants the entry still makes: up to the one that spends the last of the budget
     /// (R18.17).
-    fn within_budget(&self, id: &StatefulSetId, plan: &[(u32, (PoolId, IpAddr))]) -> usize {
+    fn within_budget(&self, id: &ReservationId, plan: &[(u32, (PoolId, IpAddr))]) -> usize {
         let mut left = u64::from(self.settings().entry_changes).saturating_sub(self.spent);
         let mut grants = 0;
         for (ordinal, (_, address)) in plan {
@@ -272,7 +272,7 @@ impl Model {
 
     /// Allocates the planned addresses. Each replaced address becomes a previous one first: R4.20,
     /// R5.24, R5.25.
-    fn grant_plan(&mut self, id: &StatefulSetId, plan: Vec<(u32, (PoolId, IpAddr))>) {
+    fn grant_plan(&mut self, id: &ReservationId, plan: Vec<(u32, (PoolId, IpAddr))>) {
         let addresses: Vec<IpAddr> = plan.iter().map(|(_, (_, address))| *address).collect();
         self.judge(&addresses, &holder(id, 0, false));
         for (ordinal, (pool, address)) in plan {
@@ -284,7 +284,7 @@ impl Model {
     }
 
     /// Whether an ordinal's current address of a family is missing or invalid: R5.14.
-    fn needs(&self, id: &StatefulSetId, spec: &ReserveSpec, ordinal: u32, family: Family) -> bool {
+    fn needs(&self, id: &ReservationId, spec: &ReserveSpec, ordinal: u32, family: Family) -> bool {
         !self
             .current(id, ordinal, family)
             .is_some_and(|address| self.is_right(id, spec, ordinal, address))
@@ -293,7 +293,7 @@ impl Model {
     /// The closed addresses that ordinals in need get back: R5.30.
     fn given_back(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         spec: &ReserveSpec,
         family: Family,
         needs: &[u32],
@@ -321,7 +321,7 @@ impl Model {
     /// R20.8.
     fn find(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         spec: &ReserveSpec,
         family: Family,
         pools: &[PoolId],
@@ -402,7 +402,7 @@ impl Model {
     /// Each ordinal gets its fixed address, if that is free and usable in a listed pool: R5.20.
     fn find_fixed(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         fixed: &[IpAddr],
         pools: &[PoolId],
         (start, needs): (u32, &[u32]),
@@ -451,7 +451,7 @@ impl Model {
     }
 
     /// Releases the previous addresses that no Pod needs, once the rollout is complete: R6.1, R6.2.
-    pub(super) fn free_former(&mut self, id: &StatefulSetId) {
+    pub(super) fn free_former(&mut self, id: &ReservationId) {
         let spec = self.spec(id);
         if spec.is_some_and(|spec| !spec.rolled_out && !spec.pools.is_empty()) {
             return;
@@ -483,7 +483,7 @@ impl Model {
 
     /// Looks at one ordinal: R6.4 to R6.6, R6.8, R6.9, R6.16, R6.19 to R6.21, R6.27. `left` is the
     /// rule of a takeover.
-    pub(super) fn look_at(&mut self, id: &StatefulSetId, ordinal: u32, left: Option<Retention>) {
+    pub(super) fn look_at(&mut self, id: &ReservationId, ordinal: u32, left: Option<Retention>) {
         let row = self.reservations[id].clone();
         let wants_nothing = row.spec.as_ref().is_some_and(|spec| spec.pools.is_empty());
         let wanted = Model::is_wanted(row.spec.as_ref(), ordinal);
@@ -521,7 +521,7 @@ impl Model {
     }
 
     /// Whether a rolled-out spec fixes another address for an ordinal than its current one: R6.27.
-    fn would_change(&self, id: &StatefulSetId, ordinal: u32) -> bool {
+    fn would_change(&self, id: &ReservationId, ordinal: u32) -> bool {
         let Some(spec) = self
             .spec(id)
             .filter(|spec| spec.rolled_out && ordinal >= spec.start)
@@ -538,7 +538,7 @@ impl Model {
         })
     }
 
-    pub(super) fn retain(&mut self, id: &StatefulSetId, ordinal: u32, retained: Option<Retained>) {
+    pub(super) fn retain(&mut self, id: &ReservationId, ordinal: u32, retained: Option<Retained>) {
         let Some(row) = self.ordinals.get_mut(&(id.clone(), ordinal)) else {
             return;
         };
@@ -553,7 +553,7 @@ impl Model {
     }
 
     /// Releases all addresses of an ordinal, and deletes its row: R6.10.
-    pub(super) fn free_ordinal(&mut self, id: &StatefulSetId, ordinal: u32) {
+    pub(super) fn free_ordinal(&mut self, id: &ReservationId, ordinal: u32) {
         for address in self.addresses_of(id, ordinal) {
             self.free(address);
         }
@@ -564,7 +564,7 @@ impl Model {
 
     /// Records why a reservation waits, or that its wait has ended. It keeps the revision of its
     /// first wait: R5.28, R5.29, R8.9.
-    pub(super) fn record_waiting(&mut self, id: &StatefulSetId, waiting: Vec<Waiting>) {
+    pub(super) fn record_waiting(&mut self, id: &ReservationId, waiting: Vec<Waiting>) {
         let next = self.clock.revision + 1;
         let row = self.reservations.get_mut(id).expect("it is there");
         let object = ObjectId::Reservation(id.clone());
@@ -586,7 +586,7 @@ impl Model {
 
     /// Deletes a reservation that has neither a spec nor ordinals, with its pending work: R6.14,
     /// R18.25.
-    pub(super) fn end_if_empty(&mut self, id: &StatefulSetId) {
+    pub(super) fn end_if_empty(&mut self, id: &ReservationId) {
         let empty = self
             .reservations
             .get(id)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::command::{
-    DeletePool, ObjectId, Observe, Observed, PutPool, RangeSpec, StatefulSetId,
+    DeletePool, ObjectId, Observe, Observed, PutPool, RangeSpec, ReservationId,
 };
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::{
@@ -624,7 +624,7 @@ impl Model {
         pool: &PoolId,
         entry: &Observed,
         entries: &BTreeMap<IpAddr, Observed>,
-        concerned: &mut BTreeSet<StatefulSetId>,
+        concerned: &mut BTreeSet<ReservationId>,
     ) {
         let address = entry.address;
         let before = self.grants.get(&address).map(|row| row.holder.clone());
@@ -677,7 +677,7 @@ impl Model {
         &self,
         pool: &PoolId,
         address: IpAddr,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
         entries: &BTreeMap<IpAddr, Observed>,
     ) -> bool {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::Mode;
 use holdfast_statemachine::command::{
-    ObjectId, PodOwner, ReleaseReservation, Reserve, ReserveSpec, Retention, StatefulSetId,
+    ObjectId, PodOwner, ReleaseReservation, ReservationId, Reserve, ReserveSpec, Retention,
 };
 use holdfast_statemachine::outcome::Granted;
 use holdfast_statemachine::row::{BoundPod, Holder, OrdinalRow, PodRef, ReservationRow, Stamp};
@@ -205,7 +205,7 @@ impl Model {
     }
 
     /// Ordinals with addresses or a row, ascending.
-    pub(super) fn known_ordinals(&self, id: &StatefulSetId) -> Vec<u32> {
+    pub(super) fn known_ordinals(&self, id: &ReservationId) -> Vec<u32> {
         let rows = self
             .ordinals
             .keys()
@@ -222,7 +222,7 @@ impl Model {
     }
 
     /// All addresses of an ordinal, current and former, ascending.
-    pub(super) fn addresses_of(&self, id: &StatefulSetId, ordinal: u32) -> Vec<IpAddr> {
+    pub(super) fn addresses_of(&self, id: &ReservationId, ordinal: u32) -> Vec<IpAddr> {
         let of = |holder: &Holder| matches!(holder, Holder::Ordinal { id: i, ordinal: o, .. } if i == id && *o == ordinal);
         self.grants
             .iter()
@@ -241,7 +241,7 @@ impl Model {
     /// An ordinal's current address of a family: R5.1.
     pub(super) fn current(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
         family: Family,
     ) -> Option<IpAddr> {
@@ -249,7 +249,7 @@ impl Model {
         all.find(|address| Family::of(*address) == family && !self.is_former(*address))
     }
 
-    pub(super) fn former(&self, id: &StatefulSetId, ordinal: u32, family: Family) -> Vec<IpAddr> {
+    pub(super) fn former(&self, id: &ReservationId, ordinal: u32, family: Family) -> Vec<IpAddr> {
         let all = self.addresses_of(id, ordinal).into_iter();
         all.filter(|address| Family::of(*address) == family && self.is_former(*address))
             .collect()
@@ -258,7 +258,7 @@ impl Model {
     /// Current addresses of one family, by ordinal.
     pub(super) fn current_addresses(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         family: Family,
     ) -> Vec<(u32, IpAddr)> {
         let ordinals = self.known_ordinals(id).into_iter();
@@ -267,7 +267,7 @@ impl Model {
             .collect()
     }
 
-    pub(super) fn is_bound(&self, id: &StatefulSetId, ordinal: u32) -> bool {
+    pub(super) fn is_bound(&self, id: &ReservationId, ordinal: u32) -> bool {
         self.ordinals
             .get(&(id.clone(), ordinal))
             .is_some_and(|row| row.pod.is_some())
@@ -284,7 +284,7 @@ impl Model {
     pub(super) fn bound_where(
         &self,
         fits: impl Fn(&BoundPod) -> bool,
-    ) -> Option<(StatefulSetId, u32)> {
+    ) -> Option<(ReservationId, u32)> {
         let mut rows = self.ordinals.iter();
         rows.find(|(_, row)| row.pod.as_ref().is_some_and(&fits))
             .map(|(key, _)| key.clone())
@@ -293,7 +293,7 @@ impl Model {
     /// The address of a family that the Pod bound to an ordinal uses: R7.8.
     pub(super) fn pod_uses(
         &self,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
         family: Family,
     ) -> Option<IpAddr> {
@@ -332,7 +332,7 @@ impl Model {
             .or(current)
     }
 
-    pub(super) fn used_by_pod(&self, id: &StatefulSetId, ordinal: u32) -> Vec<Granted> {
+    pub(super) fn used_by_pod(&self, id: &ReservationId, ordinal: u32) -> Vec<Granted> {
         let used = Family::ALL
             .into_iter()
             .filter_map(|family| self.pod_uses(id, ordinal, family));
@@ -356,7 +356,7 @@ impl Model {
         &mut self,
         source: &Source,
         pod: &PodOwner,
-        id: &StatefulSetId,
+        id: &ReservationId,
         ordinal: u32,
         pools: &[Name],
     ) {
@@ -417,7 +417,7 @@ impl Model {
     }
 
     /// Unbinds an ordinal's Pod: R7.9.
-    pub(super) fn unbind(&mut self, id: &StatefulSetId, ordinal: u32) {
+    pub(super) fn unbind(&mut self, id: &ReservationId, ordinal: u32) {
         self.unplace_floating(&Vec::from_iter(self.addresses_of(id, ordinal)));
         let row = self
             .ordinals

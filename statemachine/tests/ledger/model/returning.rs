@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_statemachine::address_user::UserKind;
-use holdfast_statemachine::command::{Contiguity, Labels, ObjectId, ReserveSpec, StatefulSetId};
+use holdfast_statemachine::command::{Contiguity, Labels, ObjectId, ReservationId, ReserveSpec};
 use holdfast_statemachine::row::{CoolingRow, Holder, IdentityRow, PodRef, SetAsideReason};
 use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, RetainPod, SetAside};
 use holdfast_statemachine::{Event, Family, Mode, Name, Outcome, PoolId, Rejection, Source};
@@ -135,7 +135,7 @@ impl Model {
     }
 
     /// R27.5. `false` if the budget was spent first.
-    pub(super) fn return_to_ordinals(&mut self, id: &StatefulSetId, spec: &ReserveSpec) -> bool {
+    pub(super) fn return_to_ordinals(&mut self, id: &ReservationId, spec: &ReserveSpec) -> bool {
         let named: Vec<PoolId> = spec.pools_for(id);
         if named.is_empty()
             || self.not_floating(&named).is_some()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use holdfast_statemachine::address::offset;
-use holdfast_statemachine::command::{Contiguity, StatefulSetId};
+use holdfast_statemachine::command::{Contiguity, ReservationId};
 use holdfast_statemachine::outcome::{Note, PoolRoom};
 use holdfast_statemachine::row::{
     CoolingRow, GrantRow, Holder, RememberedRow, SetAsideReason, Stamp,
@@ -270,7 +270,7 @@ impl Model {
 
     /// The addresses in the headroom of reservations other than the owner's, and whose headroom it
     /// is: R4.11.
-    pub(super) fn others_headroom(&self, owner: &Holder) -> BTreeMap<IpAddr, StatefulSetId> {
+    pub(super) fn others_headroom(&self, owner: &Holder) -> BTreeMap<IpAddr, ReservationId> {
         let mut all = BTreeMap::new();
         for id in self.reservations.keys() {
             if !matches!(owner, Holder::Ordinal { id: own, .. } if own == id) {
@@ -288,7 +288,7 @@ impl Model {
 
     /// The addresses that directly follow a reservation's block, as many as it may need: R4.10,
     /// R18.19.
-    fn headroom(&self, id: &StatefulSetId, family: Family) -> Vec<IpAddr> {
+    fn headroom(&self, id: &ReservationId, family: Family) -> Vec<IpAddr> {
         let Some(row) = self.reservations.get(id) else {
             return Vec::new();
         };

@@ -1,7 +1,7 @@
 //! Namespace access to pools, and manual release of retained IPs: `spec/20-tenants.md`, and R6.22
 //! to R6.26.
 
-use holdfast_statemachine::command::{Labels, ReleaseRetained, StatefulSetId};
+use holdfast_statemachine::command::{Labels, ReleaseRetained, ReservationId};
 use holdfast_statemachine::outcome::Need;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Barred, Name, Outcome, PoolId, Rejection, Waiting};
@@ -97,7 +97,7 @@ impl Model {
         Ok(Outcome::default())
     }
 
-    fn need(&self, id: &StatefulSetId, ordinal: u32) -> Option<Need> {
+    fn need(&self, id: &ReservationId, ordinal: u32) -> Option<Need> {
         let row = self.ordinals.get(&(id.clone(), ordinal));
         if let Some(bound) = row.and_then(|row| row.pod.clone()) {
             return Some(Need::Pod(bound.pod));

@@ -1,14 +1,14 @@
 //! Time notes.
 
-use holdfast_statemachine::command::{RaiseRules, StatefulSetId};
+use holdfast_statemachine::command::{RaiseRules, ReservationId};
 use holdfast_statemachine::row::DisplacedRow;
 use holdfast_statemachine::set_aside::RETURN_PERIOD;
 use holdfast_statemachine::{Action, Command, Entry, Millis, Source};
 
 use super::Model;
 
-pub(super) fn doubt_key() -> StatefulSetId {
-    StatefulSetId {
+pub(super) fn doubt_key() -> ReservationId {
+    ReservationId {
         namespace: "_".into(),
         name: "time_in_doubt".into(),
     }

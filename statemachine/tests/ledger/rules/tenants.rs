@@ -1,7 +1,7 @@
 //! Pools that are restricted to some Namespaces, and quotas.
 
 use holdfast_statemachine::command::{
-    Grant, Labels, Owner, PodOwner, PutPool, Reserve, ReserveSpec, StatefulSetId, Tenants,
+    Grant, Labels, Owner, PodOwner, PutPool, ReservationId, Reserve, ReserveSpec, Tenants,
 };
 use holdfast_statemachine::{Action, Barred, Ledger, Outcome, PoolKind, Rejection, Waiting};
 
@@ -101,7 +101,7 @@ fn each_namespace_has_its_own_quota<M: Machine>() {
     fixture.pool(p("", Some(2)));
     fixture.hold("p", &["10.0.0.18", "10.0.0.19"]);
     let reserve = |fixture: &mut Fixture<M>, namespace: &str, replicas| {
-        let id = StatefulSetId {
+        let id = ReservationId {
             namespace: namespace.into(),
             name: "s".into(),
         };
@@ -330,7 +330,7 @@ fn lists_are_bounded<M: Machine>() {
 fn a_namespace_has_a_bounded_number_of_reservations() {
     let mut fixture = Fixture::<Ledger>::new();
     let reserve = |namespace: &str, n: usize| {
-        let id = StatefulSetId {
+        let id = ReservationId {
             namespace: namespace.into(),
             name: format!("s{n}").into(),
         };

@@ -1,7 +1,7 @@
 //! Strategies for lost Pods, and for the Node changes that end them.
 
 use holdfast_statemachine::command::{
-    DeleteNode, Fence, LosePod, OwnerRef, ReleaseGrant, Retention, StatefulSetId,
+    DeleteNode, Fence, LosePod, OwnerRef, ReleaseGrant, ReservationId, Retention,
 };
 use holdfast_statemachine::{Action, Millis, Name};
 use proptest::collection::vec;
@@ -44,7 +44,7 @@ pub fn lost(set: &str, ordinal: u32, generation: u32, node: Option<Name>, grace:
 /// Pods of a StatefulSet are lost on Nodes that fall silent, what they had is freed, and others
 /// want it.
 pub fn loss(batch: usize) -> BoxedStrategy<Vec<Step>> {
-    let of = |id: StatefulSetId| {
+    let of = |id: ReservationId| {
         let rules = (
             Just(Retention::Release),
             Just(Retention::Release),

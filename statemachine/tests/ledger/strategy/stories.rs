@@ -2,7 +2,7 @@
 
 use holdfast_statemachine::adopt::{Adopt, Mode};
 use holdfast_statemachine::command::{
-    Kubelet, OwnerRef, PutNode, PutPool, ReleaseGrant, ReleaseReservation, Selector, StatefulSetId,
+    Kubelet, OwnerRef, PutNode, PutPool, ReleaseGrant, ReleaseReservation, ReservationId, Selector,
     Subnet, Tenants,
 };
 use holdfast_statemachine::{Action, Millis, Name, PoolId};
@@ -151,7 +151,7 @@ pub fn adoption() -> BoxedStrategy<Vec<Step>> {
 /// before and behind them: what a history of single commands seldom comes to. `batch`: the most
 /// commands an entry has.
 pub fn succession(batch: usize) -> BoxedStrategy<Vec<Step>> {
-    let of = |id: StatefulSetId| {
+    let of = |id: ReservationId| {
         let pods = || {
             (
                 Just(id.clone()),

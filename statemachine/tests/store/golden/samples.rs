@@ -16,8 +16,8 @@ use holdfast_statemachine::command::{
     Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Extended, Fence, Gone,
     Grant, Kubelet, Labels, LosePod, ObjectId, Observe, Observed, Operator, Owner, OwnerRef, Pin,
     PodOwner, PutEgress, PutNode, PutPool, PutSettings, RaiseRules, RangeSpec, Rebalance,
-    ReleaseGrant, ReleaseReservation, ReleaseRetained, Requirement, Reserve, ReserveSpec,
-    Retention, Selector, Source, StatefulSetId, Subnet, Sweep, Tenants, Undrain, Unpin,
+    ReleaseGrant, ReleaseReservation, ReleaseRetained, Requirement, ReservationId, Reserve,
+    ReserveSpec, Retention, Selector, Source, Subnet, Sweep, Tenants, Undrain, Unpin,
 };
 use holdfast_statemachine::floating::{Float, FloatingPlacement, FloatingRow};
 use holdfast_statemachine::outcome::{
@@ -151,8 +151,8 @@ fn external_pool() -> PoolId {
     }
 }
 
-fn set() -> StatefulSetId {
-    StatefulSetId {
+fn set() -> ReservationId {
+    ReservationId {
         namespace: n("shop"),
         name: n("db"),
     }
@@ -347,7 +347,7 @@ pub fn keys() -> Vec<Key> {
         Key::PoolOptions(set_aside().pool),
         Key::Reason(v4()),
         Key::Remembered(v4()),
-        Key::Displaced(StatefulSetId::for_claim("shop", "vm")),
+        Key::Displaced(ReservationId::for_claim("shop", "vm")),
         Key::Confirmed(v4()),
         Key::Floating(n("uid")),
         Key::Ports(v4()),
