@@ -112,7 +112,7 @@ fn is_test(path: &Path) -> bool {
 fn every_cited_rule_exists() {
     let defined = defined();
     let mut texts = files(&root().join("statemachine"), "rs");
-    for directory in ["statemachine/spec", "raft", "egress", "docs"] {
+    for directory in ["statemachine/spec", "raft", "gateway", "docs"] {
         texts.extend(files(&root().join(directory), "md"));
     }
     for (path, text) in texts
