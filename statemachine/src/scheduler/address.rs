@@ -34,11 +34,11 @@ pub(super) struct Address {
     pub order: Order,
     /// The hash of its text: where its search on a ring begins.
     pub key: u32,
-    pub egress: u32,
-    pub pool: u32,
+    pub egress: usize,
+    pub pool: usize,
     /// Its index in its pool's list.
     pub pool_slot: usize,
-    pub node: Option<u32>,
+    pub node: Option<usize>,
     /// Its index in its Node's list, while it has a Node.
     pub slot: usize,
     pub pinned: bool,
@@ -51,9 +51,9 @@ pub(super) struct Pool {
     /// `None` if the pool is not declared.
     pub selector: Option<Selector>,
     /// The ring of its selector. A declared pool with an address always has one.
-    pub ring: Option<u32>,
+    pub ring: Option<usize>,
     /// Its addresses, in an order that must not be visible outside.
-    pub addresses: Vec<u32>,
+    pub addresses: Vec<usize>,
 }
 
 /// An Egress with at least one address.
@@ -61,5 +61,5 @@ pub(super) struct Pool {
 pub(super) struct Egress {
     pub name: Name,
     /// Its addresses, in an order that must not be visible outside.
-    pub addresses: Vec<u32>,
+    pub addresses: Vec<usize>,
 }

@@ -30,7 +30,7 @@ impl Scheduler {
     /// others.
     fn check_address_indexes(&self) -> Vec<String> {
         let mut wrong = Vec::new();
-        for (id, address) in self.addresses.iter() {
+        for (id, address) in &self.addresses {
             let ip = address.order.ip;
             let listed = address
                 .node
@@ -95,12 +95,12 @@ impl Scheduler {
     }
 
     fn check_rings(&self, wrong: &mut Vec<String>) {
-        let mut pools_by_ring = BTreeMap::<u32, u32>::new();
+        let mut pools_by_ring = BTreeMap::<usize, u32>::new();
         for ring in self.pools.iter().filter_map(|(_, pool)| pool.ring) {
             *pools_by_ring.entry(ring).or_default() += 1;
         }
 
-        for (id, ring) in self.rings.iter() {
+        for (id, ring) in &self.rings {
             wrong.extend(ring.check(&self.nodes, |node| node.capacity(self.default_capacity)));
 
             let mut unready = 0;
@@ -135,11 +135,11 @@ impl Scheduler {
 
     fn check_ring_memberships(&self, wrong: &mut Vec<String>) {
         let mut labels = LabelIndex::default();
-        for (id, node) in self.nodes.iter() {
+        for (id, node) in &self.nodes {
             labels.update_node(id, None, node.labels());
 
             let rings = self.labels.list_rings(node.labels().into_iter().flatten());
-            let has_exactly = |mut listed: Vec<u32>, fits: fn(&Node, &RingKey) -> bool| {
+            let has_exactly = |mut listed: Vec<usize>, fits: fn(&Node, &RingKey) -> bool| {
                 listed.sort_unstable();
                 rings
                     .iter()
@@ -178,7 +178,7 @@ impl Scheduler {
         if counts != self.exclusions {
             wrong.push("the counts of exclusions are not those of the Nodes".to_owned());
         }
-        for (_, pool) in self.pools.iter() {
+        for (_, pool) in &self.pools {
             let key = pool.ring.map(|ring| &self.rings[ring].key);
             let may_lack_ring = key.is_none() && pool.addresses.is_empty();
             if !may_lack_ring && key != self.ring_key(pool).as_ref() {
@@ -188,7 +188,7 @@ impl Scheduler {
     }
 
     fn check_placements(&self, wrong: &mut Vec<String>) {
-        for (_, node) in self.nodes.iter() {
+        for (_, node) in &self.nodes {
             let load = node.load();
             let capacity = node.capacity(self.default_capacity);
             if load > capacity {
@@ -198,7 +198,7 @@ impl Scheduler {
                 ));
             }
         }
-        for (id, address) in self.addresses.iter() {
+        for (id, address) in &self.addresses {
             if let Some(why) = address.node.and_then(|node| self.eviction_reason(id, node)) {
                 wrong.push(format!(
                     "{} is on an ineligible Node: {why:?}",
@@ -206,7 +206,7 @@ impl Scheduler {
                 ));
             }
         }
-        for (_, ring) in self.rings.iter() {
+        for (_, ring) in &self.rings {
             if ring.has_room() && !ring.unassigned.is_empty() {
                 wrong.push(format!(
                     "{} addresses have no Node and could have one",

@@ -52,7 +52,7 @@ impl Scheduler {
                 .as_ref()
                 .is_some_and(|input| input.capacity.is_none())
         };
-        let nodes: Vec<u32> = self
+        let nodes: Vec<usize> = self
             .nodes
             .iter()
             .filter(|(_, node)| by_default(node))
@@ -69,7 +69,7 @@ impl Scheduler {
     pub fn set_unready_share(&mut self, share: u32) {
         let before = std::mem::replace(&mut self.unready_share, share);
         let over = |ring: &Ring| ring.is_disrupted(before) && !ring.is_disrupted(share);
-        let rings: Vec<u32> = self
+        let rings: Vec<usize> = self
             .rings
             .iter()
             .filter(|(_, ring)| over(ring))
@@ -81,7 +81,7 @@ impl Scheduler {
     }
 
     /// Marks the ring's unready Nodes, because placements no longer stay on them.
-    fn mark_unready_nodes_dirty(&mut self, ring: u32) {
+    fn mark_unready_nodes_dirty(&mut self, ring: usize) {
         let unready = |node: &Node| node.unready_in.contains(&ring) && !node.hosted.is_empty();
         let nodes = self.labels.list_nodes(ring).into_iter();
         self.dirty_nodes
@@ -111,7 +111,7 @@ impl Scheduler {
 
     /// Replaces what is declared of a Node. A pool gets its own ring with its first exclusion, and
     /// loses it with its last.
-    fn set_node_input(&mut self, id: u32, input: Option<NodeInput>) {
+    fn set_node_input(&mut self, id: usize, input: Option<NodeInput>) {
         let previous_labels = self.nodes[id].labels();
         let labels = input.as_ref().map(|input| &input.labels);
         let rings = self
@@ -149,7 +149,7 @@ impl Scheduler {
     }
 
     /// Changes the count of the test that a Node fails, if a ring selects it in vain.
-    fn count_if_left_out(&mut self, node: u32, ring: u32, change: i32) {
+    fn count_if_left_out(&mut self, node: usize, ring: usize, change: i32) {
         let ring = &mut self.rings[ring];
         if let Some(why) = self.nodes[node].why_left_out(&ring.key) {
             let count = ring.selected.count_mut(Some(&why));
@@ -284,7 +284,7 @@ impl Scheduler {
 
     /// Puts a Node into the rings to which it belongs now, and takes it out of the others. `rings`
     /// must include all that select the Node, and all that did before its change.
-    fn update_ring_memberships(&mut self, id: u32, rings: &BTreeSet<u32>) {
+    fn update_ring_memberships(&mut self, id: usize, rings: &BTreeSet<usize>) {
         self.needs_recompute = true;
 
         let mut recovered = Vec::new();
@@ -351,7 +351,7 @@ impl Scheduler {
         }
     }
 
-    fn mark_dirty_if_overloaded(&mut self, id: u32) {
+    fn mark_dirty_if_overloaded(&mut self, id: usize) {
         let node = &self.nodes[id];
         if node.load() > node.capacity(self.default_capacity) {
             self.dirty_nodes.insert(id);
@@ -360,7 +360,7 @@ impl Scheduler {
 
     /// A ring has 50 points for each Node, so only a pool with an address gets one. The pool keeps
     /// it without addresses, or an Egress that comes and goes would build it each time.
-    fn update_pool_ring(&mut self, id: u32) {
+    fn update_pool_ring(&mut self, id: usize) {
         let pool = &self.pools[id];
         let key = self.ring_key(pool);
         if key.as_ref() == pool.ring.map(|ring| &self.rings[ring].key) {
@@ -374,7 +374,7 @@ impl Scheduler {
         self.set_pool_ring(id, ring);
     }
 
-    fn set_pool_ring(&mut self, id: u32, ring: Option<u32>) {
+    fn set_pool_ring(&mut self, id: usize, ring: Option<usize>) {
         self.needs_recompute = true;
         let former = std::mem::replace(&mut self.pools[id].ring, ring);
         if let Some(ring) = ring {
@@ -397,7 +397,7 @@ impl Scheduler {
         }
     }
 
-    fn intern_node(&mut self, name: &Name) -> u32 {
+    fn intern_node(&mut self, name: &Name) -> usize {
         if let Some(id) = self.node_ids.get(name) {
             return *id;
         }
@@ -406,7 +406,7 @@ impl Scheduler {
         id
     }
 
-    fn intern_pool(&mut self, name: &Name) -> u32 {
+    fn intern_pool(&mut self, name: &Name) -> usize {
         if let Some(id) = self.pool_ids.get(name) {
             return *id;
         }
@@ -420,7 +420,7 @@ impl Scheduler {
         id
     }
 
-    fn intern_egress(&mut self, name: &Name) -> u32 {
+    fn intern_egress(&mut self, name: &Name) -> usize {
         if let Some(id) = self.egress_ids.get(name) {
             return *id;
         }
@@ -432,7 +432,7 @@ impl Scheduler {
         id
     }
 
-    fn intern_ring(&mut self, key: &RingKey) -> u32 {
+    fn intern_ring(&mut self, key: &RingKey) -> usize {
         if let Some(id) = self.ring_ids.get(key) {
             return *id;
         }
@@ -456,7 +456,7 @@ impl Scheduler {
         id
     }
 
-    pub(super) fn remove_node_if_unused(&mut self, id: u32) {
+    pub(super) fn remove_node_if_unused(&mut self, id: usize) {
         let node = &self.nodes[id];
         if node.input.is_none() && node.hosted.is_empty() {
             self.node_ids.remove(&node.name);
@@ -465,7 +465,7 @@ impl Scheduler {
         }
     }
 
-    fn remove_pool_if_unused(&mut self, id: u32) {
+    fn remove_pool_if_unused(&mut self, id: usize) {
         let pool = &self.pools[id];
         if pool.selector.is_none() && pool.addresses.is_empty() {
             self.pool_ids.remove(&pool.name);
@@ -473,7 +473,7 @@ impl Scheduler {
         }
     }
 
-    fn remove_ring_if_unused(&mut self, id: u32) {
+    fn remove_ring_if_unused(&mut self, id: usize) {
         if self.rings[id].pools > 0 {
             return;
         }

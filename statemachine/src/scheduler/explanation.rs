@@ -109,7 +109,7 @@ impl Scheduler {
     }
 
     /// The first test that a Node fails for an address: R11.1.
-    pub(super) fn why_ineligible(&self, address: u32, node: u32) -> Option<Ineligible> {
+    pub(super) fn why_ineligible(&self, address: usize, node: usize) -> Option<Ineligible> {
         let id = node;
         let node = &self.nodes[node];
         let selector = self

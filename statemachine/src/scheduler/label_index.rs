@@ -13,19 +13,19 @@ type Label = (Name, Option<Name>);
 /// decision depends on the label under which a ring is listed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LabelIndex {
-    declared_nodes: BTreeSet<u32>,
+    declared_nodes: BTreeSet<usize>,
     /// By key and value. No map or set is empty.
-    nodes: BTreeMap<Name, BTreeMap<Name, BTreeSet<u32>>>,
-    rings: BTreeMap<Label, BTreeSet<u32>>,
+    nodes: BTreeMap<Name, BTreeMap<Name, BTreeSet<usize>>>,
+    rings: BTreeMap<Label, BTreeSet<usize>>,
     /// Each Node that a ring selects has one of these labels.
-    labels_by_ring: BTreeMap<u32, Vec<Label>>,
+    labels_by_ring: BTreeMap<usize, Vec<Label>>,
     /// The rings whose selectors require no label.
-    unlabelled_rings: BTreeSet<u32>,
+    unlabelled_rings: BTreeSet<usize>,
 }
 
 impl LabelIndex {
     /// The labels are `None` for a Node that is not declared.
-    pub fn update_node(&mut self, node: u32, before: Option<&Labels>, now: Option<&Labels>) {
+    pub fn update_node(&mut self, node: usize, before: Option<&Labels>, now: Option<&Labels>) {
         if before == now {
             return;
         }
@@ -47,7 +47,7 @@ impl LabelIndex {
         }
     }
 
-    pub fn add_ring(&mut self, ring: u32, selector: &Selector) {
+    pub fn add_ring(&mut self, ring: usize, selector: &Selector) {
         let Some(labels) = self.choose_labels(selector) else {
             self.unlabelled_rings.insert(ring);
             return;
@@ -58,7 +58,7 @@ impl LabelIndex {
         self.labels_by_ring.insert(ring, labels);
     }
 
-    pub fn remove_ring(&mut self, ring: u32) {
+    pub fn remove_ring(&mut self, ring: usize) {
         self.unlabelled_rings.remove(&ring);
         for label in self.labels_by_ring.remove(&ring).unwrap_or_default() {
             remove_from(&mut self.rings, &label, &ring);
@@ -66,11 +66,11 @@ impl LabelIndex {
     }
 
     pub fn count_nodes(&self) -> u32 {
-        u32::try_from(self.declared_nodes.len()).expect("Nodes have u32 ids")
+        u32::try_from(self.declared_nodes.len()).expect("fewer than 2^32 Nodes fit into memory")
     }
 
     /// The Nodes that a ring may select.
-    pub fn list_nodes(&self, ring: u32) -> BTreeSet<u32> {
+    pub fn list_nodes(&self, ring: usize) -> BTreeSet<usize> {
         let Some(labels) = self.labels_by_ring.get(&ring) else {
             return self.declared_nodes.clone();
         };
@@ -82,7 +82,7 @@ impl LabelIndex {
     pub fn list_rings<'a>(
         &self,
         labels: impl Iterator<Item = (&'a Name, &'a Name)>,
-    ) -> BTreeSet<u32> {
+    ) -> BTreeSet<usize> {
         let mut rings = self.unlabelled_rings.clone();
         for (key, value) in labels {
             for value in [Some(value.clone()), None] {
@@ -129,7 +129,7 @@ impl LabelIndex {
         })
     }
 
-    fn list_node_sets(&self, (key, value): &Label) -> Vec<&BTreeSet<u32>> {
+    fn list_node_sets(&self, (key, value): &Label) -> Vec<&BTreeSet<usize>> {
         match (self.nodes.get(key), value) {
             (None, _) => Vec::new(),
             (Some(values), None) => values.values().collect(),
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
     use crate::command::Requirement;
 
-    fn build_labels(rack: u32) -> Labels {
+    fn build_labels(rack: usize) -> Labels {
         let rack = format!("r{rack}").into();
         [("os".into(), "linux".into()), ("rack".into(), rack)].into()
     }

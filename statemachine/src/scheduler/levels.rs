@@ -6,7 +6,7 @@ const LEVELS: usize = 256;
 /// Members in lists by load.
 #[derive(Clone, Debug)]
 pub(super) struct Levels {
-    lists: Vec<Vec<u32>>,
+    lists: Vec<Vec<usize>>,
     /// A bit for each list that is not empty.
     occupied: [u64; LEVELS / 64],
     len: usize,
@@ -31,7 +31,7 @@ impl Levels {
     }
 
     /// Adds a member. Returns its slot in the list, which is needed to take it out again.
-    pub fn insert(&mut self, level: u32, member: u32) -> usize {
+    pub fn insert(&mut self, level: u32, member: usize) -> usize {
         let list = &mut self.lists[level as usize];
         list.push(member);
         self.occupied[level as usize / 64] |= 1 << (level % 64);
@@ -40,7 +40,7 @@ impl Levels {
     }
 
     /// Takes a member out. Returns the member that has its slot now, if any has.
-    pub fn remove(&mut self, level: u32, slot: usize) -> Option<u32> {
+    pub fn remove(&mut self, level: u32, slot: usize) -> Option<usize> {
         let list = &mut self.lists[level as usize];
         list.swap_remove(slot);
         if list.is_empty() {
@@ -51,7 +51,7 @@ impl Levels {
     }
 
     /// The members at a level, in an order that must not be visible outside.
-    pub fn members_at(&self, level: u32) -> &[u32] {
+    pub fn members_at(&self, level: u32) -> &[usize] {
         &self.lists[level as usize]
     }
 

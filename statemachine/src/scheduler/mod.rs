@@ -28,12 +28,13 @@ mod place;
 mod recompute;
 mod ring;
 mod ring_points;
-mod slab;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
+
+use slab::Slab;
 
 pub use self::address::AddressInput;
 pub use self::decision::Decision;
@@ -45,15 +46,18 @@ use self::address::{Address, Egress, Order, Pool};
 use self::label_index::LabelIndex;
 use self::node::{LARGEST_CAPACITY, Node, RingKey};
 use self::ring::Ring;
-use self::slab::Slab;
 use crate::Name;
 use crate::session::Life;
 use crate::settings::{Policy, Settings};
 
 /// Only for look-ups. Its order is never visible, and its hasher has no random key.
-type Lookup<K> = HashMap<K, u32, BuildHasherDefault<DefaultHasher>>;
+type Lookup<K> = HashMap<K, usize, BuildHasherDefault<DefaultHasher>>;
 
-/// Places egress IPs on Nodes. Inside, names are turned into small ids.
+/// Places egress IPs on Nodes.
+///
+/// Inside, names are turned into ids, which are the keys of slabs. A slab reuses the ids of removed
+/// values, so an id says nothing about order or age, and must never decide anything that is visible
+/// outside.
 #[derive(Clone, Debug)]
 pub struct Scheduler {
     policy: Policy,
@@ -63,11 +67,11 @@ pub struct Scheduler {
     zonal: BTreeSet<Name>,
     prefers_zoned_nodes: bool,
     nodes: Slab<Node>,
-    node_ids: BTreeMap<Name, u32>,
+    node_ids: BTreeMap<Name, usize>,
     pools: Slab<Pool>,
     pool_ids: Lookup<Name>,
     rings: Slab<Ring>,
-    ring_ids: BTreeMap<RingKey, u32>,
+    ring_ids: BTreeMap<RingKey, usize>,
     labels: LabelIndex,
     /// How many Nodes are excluded from each pool, declared or not. No count is 0.
     exclusions: BTreeMap<Name, u32>,
@@ -76,13 +80,13 @@ pub struct Scheduler {
     addresses: Slab<Address>,
     address_ids: Lookup<IpAddr>,
     /// All addresses in their order.
-    order: BTreeMap<Order, u32>,
+    order: BTreeMap<Order, usize>,
     /// Addresses without a Node whose pool is not declared.
-    unpooled: BTreeMap<Order, u32>,
+    unpooled: BTreeMap<Order, usize>,
     /// Nodes on which a placement may have become impossible since the last placement pass.
-    dirty_nodes: BTreeSet<u32>,
+    dirty_nodes: BTreeSet<usize>,
     /// Rings that may have both spare capacity and unassigned addresses.
-    pending_rings: BTreeSet<u32>,
+    pending_rings: BTreeSet<usize>,
     /// Whether anything changed since the last recomputation.
     needs_recompute: bool,
 }
@@ -214,18 +218,18 @@ impl Scheduler {
     }
 
     /// The ids of the addresses on a Node, in order.
-    fn hosted_address_ids(&self, node: u32) -> Vec<u32> {
+    fn hosted_address_ids(&self, node: usize) -> Vec<usize> {
         let mut carried = self.nodes[node].hosted.clone();
         carried.sort_unstable_by(|a, b| self.addresses[*a].order.cmp(&self.addresses[*b].order));
         carried
     }
 
     /// The ring of an address's pool, if the pool is declared.
-    fn ring_of(&self, address: u32) -> Option<u32> {
+    fn ring_of(&self, address: usize) -> Option<usize> {
         self.pools[self.addresses[address].pool].ring
     }
 
-    fn pool_of(&self, address: u32) -> &Name {
+    fn pool_of(&self, address: usize) -> &Name {
         &self.pools[self.addresses[address].pool].name
     }
 
@@ -239,7 +243,7 @@ impl Scheduler {
     }
 
     /// The Nodes that host another address of the same Egress.
-    fn sibling_nodes(&self, address: u32) -> Vec<u32> {
+    fn sibling_nodes(&self, address: usize) -> Vec<usize> {
         let siblings = &self.egresses[self.addresses[address].egress].addresses;
         siblings
             .iter()
@@ -249,7 +253,7 @@ impl Scheduler {
     }
 
     /// The Node to which an address without one goes: R11.13, R11.14, R11.16, R11.43, R11.45.
-    fn choose_node(&self, address: u32) -> Option<u32> {
+    fn choose_node(&self, address: usize) -> Option<usize> {
         let mut lists = self
             .list_skipped_zones(address)
             .into_iter()
@@ -260,19 +264,19 @@ impl Scheduler {
     /// Prefers Nodes without a sibling.
     fn choose_node_outside_zones(
         &self,
-        address: u32,
+        address: usize,
         zones: &[Option<&Name>],
         policy: Policy,
-    ) -> Option<u32> {
+    ) -> Option<usize> {
         let ring = &self.rings[self.ring_of(address)?];
-        let is_outside = |node: u32| !self.is_in_zones(node, zones);
+        let is_outside = |node: usize| !self.is_in_zones(node, zones);
         // Checking each Node is much cheaper than a walk along the ring that finds none.
         if !zones.is_empty() && !ring.nodes_with_room().any(is_outside) {
             return None;
         }
         let key = self.addresses[address].key;
-        let find = |passed: &[u32]| {
-            let wanted = |node: u32| is_outside(node) && !passed.contains(&node);
+        let find = |passed: &[usize]| {
+            let wanted = |node: usize| is_outside(node) && !passed.contains(&node);
             if policy == Policy::Spread {
                 ring.find_least_loaded_node(key, wanted, &self.nodes)
             } else {
@@ -283,7 +287,7 @@ impl Scheduler {
     }
 
     /// Puts an address without a Node on one.
-    fn assign(&mut self, address: u32, node: u32) {
+    fn assign(&mut self, address: usize, node: usize) {
         let order = &self.addresses[address].order;
         match self.pools[self.addresses[address].pool].ring {
             Some(ring) => self.rings[ring].unassigned.remove(order),
@@ -293,13 +297,13 @@ impl Scheduler {
     }
 
     /// Takes an address from its Node, and ends its pin. Returns the Node.
-    fn unplace(&mut self, address: u32) -> Option<u32> {
+    fn unplace(&mut self, address: usize) -> Option<usize> {
         let node = self.remove_from_node(address)?;
         self.mark_unassigned(address);
         Some(node)
     }
 
-    fn mark_unassigned(&mut self, address: u32) {
+    fn mark_unassigned(&mut self, address: usize) {
         let order = self.addresses[address].order.clone();
         let Some(id) = self.ring_of(address) else {
             self.unpooled.insert(order, address);
@@ -312,7 +316,7 @@ impl Scheduler {
         }
     }
 
-    fn add_to_node(&mut self, address: u32, node: u32) {
+    fn add_to_node(&mut self, address: usize, node: usize) {
         let on = &mut self.nodes[node].hosted;
         self.addresses[address].node = Some(node);
         self.addresses[address].slot = on.len();
@@ -320,7 +324,7 @@ impl Scheduler {
         self.update_ring_loads(node);
     }
 
-    fn remove_from_node(&mut self, address: u32) -> Option<u32> {
+    fn remove_from_node(&mut self, address: usize) -> Option<usize> {
         let left = &mut self.addresses[address];
         let node = left.node.take()?;
         left.pinned = false;
@@ -334,7 +338,7 @@ impl Scheduler {
         Some(node)
     }
 
-    fn update_ring_loads(&mut self, node: u32) {
+    fn update_ring_loads(&mut self, node: usize) {
         let node = &self.nodes[node];
         let load = node.load();
         let room = load < node.capacity(self.default_capacity);

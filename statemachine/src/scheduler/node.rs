@@ -34,13 +34,13 @@ pub(super) struct Node {
     /// `None` if it is gone or not declared yet, and addresses are still placed on it.
     pub input: Option<NodeInput>,
     /// The addresses on it, in an order that must not be visible outside.
-    pub hosted: Vec<u32>,
+    pub hosted: Vec<usize>,
     /// Its points on every ring, ascending.
     pub points: Box<[u32]>,
     /// The rings that it is in.
     pub seats: Vec<RingMembership>,
     /// The rings in which it would be if it were ready.
-    pub unready_in: Vec<u32>,
+    pub unready_in: Vec<usize>,
 }
 
 /// The criteria for membership in a ring. Pools with equal keys share one.
@@ -54,8 +54,8 @@ pub(super) struct RingKey {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RingMembership {
-    pub ring: u32,
-    pub seat: u32,
+    pub ring: usize,
+    pub seat: usize,
 }
 
 impl Node {
@@ -82,7 +82,7 @@ impl Node {
     }
 
     pub fn load(&self) -> u32 {
-        u32::try_from(self.hosted.len()).expect("addresses have u32 ids")
+        u32::try_from(self.hosted.len()).expect("fewer than 2^32 addresses fit into memory")
     }
 
     /// How many it may host, which is none if it is gone.
@@ -92,7 +92,7 @@ impl Node {
             .map_or(0, |input| input.capacity.unwrap_or(default))
     }
 
-    pub fn is_in_ring(&self, ring: u32) -> bool {
+    pub fn is_in_ring(&self, ring: usize) -> bool {
         self.seats.iter().any(|seat| seat.ring == ring)
     }
 

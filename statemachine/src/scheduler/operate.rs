@@ -51,11 +51,11 @@ impl Scheduler {
         if self.policy == Policy::ConsistentHash {
             return decisions;
         }
-        let rank = |scheduler: &Scheduler, id: u32| {
+        let rank = |scheduler: &Scheduler, id: usize| {
             let node = &scheduler.nodes[id];
             (Reverse(node.load()), node.name.clone(), id)
         };
-        let mut ranks: BTreeSet<(Reverse<u32>, Name, u32)> =
+        let mut ranks: BTreeSet<(Reverse<u32>, Name, usize)> =
             self.node_ids.values().map(|id| rank(self, *id)).collect();
         for _ in 0..max_moves {
             let Some((address, from, to)) = self.next_rebalance_move(&ranks) else {
@@ -75,8 +75,8 @@ impl Scheduler {
     /// The next address to move, the Node that it leaves, and the one to which it goes.
     fn next_rebalance_move(
         &self,
-        ranks: &BTreeSet<(Reverse<u32>, Name, u32)>,
-    ) -> Option<(u32, u32, u32)> {
+        ranks: &BTreeSet<(Reverse<u32>, Name, usize)>,
+    ) -> Option<(usize, usize, usize)> {
         let lowest = self
             .rings
             .iter()
@@ -86,7 +86,7 @@ impl Scheduler {
             .iter()
             .take_while(|(Reverse(load), ..)| *load >= lowest + 2)
             .find_map(|&(_, _, from)| {
-                let target = |address: u32| {
+                let target = |address: usize| {
                     Some((address, from, self.find_less_loaded_node(address, from)?))
                 };
                 self.hosted_address_ids(from).into_iter().find_map(target)
@@ -94,7 +94,7 @@ impl Scheduler {
     }
 
     /// The Node to which an address can move, if it is movable: R12.11, R12.18.
-    fn find_less_loaded_node(&self, address: u32, own: u32) -> Option<u32> {
+    fn find_less_loaded_node(&self, address: usize, own: usize) -> Option<usize> {
         let ring = &self.rings[self.ring_of(address)?];
         let enough = self.nodes[own].load().checked_sub(2)?;
         if self.addresses[address].pinned || ring.lowest_load()? > enough {
@@ -122,7 +122,7 @@ impl Scheduler {
         to.filter(|to| self.nodes[*to].load() <= enough)
     }
 
-    pub(super) fn relocate(&mut self, address: u32, to: u32, why: MoveReason) -> Decision {
+    pub(super) fn relocate(&mut self, address: usize, to: usize, why: MoveReason) -> Decision {
         let from = self.addresses[address]
             .node
             .map(|node| self.nodes[node].name.clone());

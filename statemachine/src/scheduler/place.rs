@@ -13,7 +13,7 @@ use crate::command::Selector;
 use crate::settings::Policy;
 
 /// Addresses that lost their Node, by id, with the Node and the reason.
-type Evictions = BTreeMap<u32, (Name, MoveReason)>;
+type Evictions = BTreeMap<usize, (Name, MoveReason)>;
 
 impl Scheduler {
     /// Makes one placement pass: R11.10 to R11.16. Under `ConsistentHash` it does nothing.
@@ -29,7 +29,7 @@ impl Scheduler {
             return Vec::new();
         }
         let mut left = self.evict(most);
-        let mut moved: Vec<(u32, Option<(Name, MoveReason)>)> = self
+        let mut moved: Vec<(usize, Option<(Name, MoveReason)>)> = self
             .place_unassigned(most)
             .into_iter()
             .map(|address| (address, left.remove(&address)))
@@ -51,7 +51,7 @@ impl Scheduler {
     /// left, and why.
     pub(super) fn build_decision(
         &self,
-        address: u32,
+        address: usize,
         left: Option<(Name, MoveReason)>,
     ) -> Decision {
         let address = &self.addresses[address];
@@ -68,7 +68,7 @@ impl Scheduler {
     }
 
     /// Why an address must leave this Node, ignoring capacity: R11.10, R11.24, R11.37.
-    pub(super) fn eviction_reason(&self, address: u32, node: u32) -> Option<MoveReason> {
+    pub(super) fn eviction_reason(&self, address: usize, node: usize) -> Option<MoveReason> {
         let node = &self.nodes[node];
         let pool = self.pool_of(address);
         let Some(ring_id) = self.ring_of(address) else {
@@ -85,7 +85,7 @@ impl Scheduler {
 
     /// Whether an address stays on a Node that is not ready, because too many of its pool's Nodes
     /// are not: R11.24, R11.28.
-    pub(super) fn stays_on_unready_node(&self, address: u32, node: u32) -> bool {
+    pub(super) fn stays_on_unready_node(&self, address: usize, node: usize) -> bool {
         self.policy != Policy::ConsistentHash
             && self.ring_of(address).is_some_and(|ring| {
                 self.nodes[node].unready_in.contains(&ring)
@@ -96,7 +96,7 @@ impl Scheduler {
     /// Ends placements that are impossible: R11.21. A Node on which some may be left stays dirty.
     fn evict(&mut self, most: usize) -> Evictions {
         let mut left = Evictions::new();
-        let mut dirty: Vec<u32> = std::mem::take(&mut self.dirty_nodes).into_iter().collect();
+        let mut dirty: Vec<usize> = std::mem::take(&mut self.dirty_nodes).into_iter().collect();
         dirty.sort_unstable_by(|a, b| self.nodes[*a].name.cmp(&self.nodes[*b].name));
         for node in dirty {
             let mut ended = self.list_evictions(node);
@@ -114,9 +114,9 @@ impl Scheduler {
     }
 
     /// The addresses that must leave a Node, in order, ignoring capacity.
-    fn list_evictions(&self, node: u32) -> Vec<(u32, MoveReason)> {
+    fn list_evictions(&self, node: usize) -> Vec<(usize, MoveReason)> {
         let on = self.nodes[node].hosted.iter();
-        let mut ended: Vec<(u32, MoveReason)> = on
+        let mut ended: Vec<(usize, MoveReason)> = on
             .filter_map(|address| Some((*address, self.eviction_reason(*address, node)?)))
             .collect();
         ended.sort_unstable_by(|(a, _), (b, _)| {
@@ -130,15 +130,20 @@ impl Scheduler {
         if self.policy == Policy::ConsistentHash {
             return self.needs_recompute;
         }
-        let ends = |node: &u32| {
+        let ends = |node: &usize| {
             !self.list_over_capacity(*node).is_empty() || !self.list_evictions(*node).is_empty()
         };
         let could_place =
-            |ring: &u32| self.rings[*ring].has_room() && !self.rings[*ring].unassigned.is_empty();
+            |ring: &usize| self.rings[*ring].has_room() && !self.rings[*ring].unassigned.is_empty();
         self.dirty_nodes.iter().any(ends) || self.pending_rings.iter().any(could_place)
     }
 
-    fn apply_evictions(&mut self, node: u32, ended: Vec<(u32, MoveReason)>, left: &mut Evictions) {
+    fn apply_evictions(
+        &mut self,
+        node: usize,
+        ended: Vec<(usize, MoveReason)>,
+        left: &mut Evictions,
+    ) {
         for (address, why) in ended {
             self.unplace(address);
             left.insert(address, (self.nodes[node].name.clone(), why));
@@ -146,7 +151,7 @@ impl Scheduler {
     }
 
     /// The addresses that a Node hosts above its capacity: R11.11.
-    fn list_over_capacity(&self, node: u32) -> Vec<(u32, MoveReason)> {
+    fn list_over_capacity(&self, node: usize) -> Vec<(usize, MoveReason)> {
         let node = &self.nodes[node];
         let surplus = node
             .load()
@@ -169,9 +174,9 @@ impl Scheduler {
 
     /// Assigns unassigned addresses in order. One sweep is enough: a placement only uses capacity,
     /// so an address without an eligible Node has none later either.
-    fn place_unassigned(&mut self, most: usize) -> Vec<u32> {
+    fn place_unassigned(&mut self, most: usize) -> Vec<usize> {
         let mut placed = Vec::new();
-        let mut next: BTreeMap<Order, u32> = BTreeMap::new();
+        let mut next: BTreeMap<Order, usize> = BTreeMap::new();
         for ring in std::mem::take(&mut self.pending_rings) {
             self.enqueue_first_unassigned(ring, &mut next);
         }
@@ -194,7 +199,7 @@ impl Scheduler {
         placed
     }
 
-    fn enqueue_first_unassigned(&self, ring: u32, next: &mut BTreeMap<Order, u32>) {
+    fn enqueue_first_unassigned(&self, ring: usize, next: &mut BTreeMap<Order, usize>) {
         if let Some(order) = self.rings[ring].unassigned.keys().next() {
             next.insert(order.clone(), ring);
         }

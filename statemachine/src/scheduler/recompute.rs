@@ -6,7 +6,7 @@ use crate::change::MoveReason;
 use crate::settings::Policy;
 
 /// The previous Node of each address, in order.
-type PreviousPlacements = Vec<(u32, Option<u32>)>;
+type PreviousPlacements = Vec<(usize, Option<usize>)>;
 
 impl Scheduler {
     /// Recomputes the placement of all addresses, in order, as if there were no placements: R11.29
@@ -45,7 +45,7 @@ impl Scheduler {
         decisions
     }
 
-    fn restore_placement(&mut self, address: u32, from: Option<u32>) {
+    fn restore_placement(&mut self, address: usize, from: Option<usize>) {
         match (self.remove_from_node(address), from) {
             (Some(_), Some(node)) => self.add_to_node(address, node),
             (Some(_), None) => self.mark_unassigned(address),
@@ -66,8 +66,9 @@ impl Scheduler {
             .iter()
             .partition(|(address, _)| self.ring_of(*address).is_none());
         for (address, from) in orphans {
-            let stays =
-                |node: &u32| self.has_room(*node) && self.eviction_reason(address, *node).is_none();
+            let stays = |node: &usize| {
+                self.has_room(*node) && self.eviction_reason(address, *node).is_none()
+            };
             self.reassign(address, from, from.filter(stays));
         }
         for (address, from) in others {
@@ -77,13 +78,13 @@ impl Scheduler {
         before
     }
 
-    pub(super) fn has_room(&self, node: u32) -> bool {
+    pub(super) fn has_room(&self, node: usize) -> bool {
         let node = &self.nodes[node];
         node.load() < node.capacity(self.default_capacity)
     }
 
     fn clear_all_nodes(&mut self) {
-        let loaded: Vec<u32> = self
+        let loaded: Vec<usize> = self
             .nodes
             .iter()
             .filter(|(_, node)| !node.hosted.is_empty())
@@ -97,7 +98,7 @@ impl Scheduler {
 
     /// Places an address on `to`, or on no Node. `from` is the emptied Node on which it was, if it
     /// was on any.
-    fn reassign(&mut self, address: u32, from: Option<u32>, to: Option<u32>) {
+    fn reassign(&mut self, address: usize, from: Option<usize>, to: Option<usize>) {
         match (from, to) {
             (None, Some(node)) => self.assign(address, node),
             (Some(_), Some(node)) => self.add_to_node(address, node),

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use slab::Slab;
+
 use super::address::Order;
 use super::explanation::Explanation;
 use super::levels::Levels;
 use super::node::{Node, RingKey};
 use super::ring_points::{Insertion, Removal, RingPoints};
-use super::slab::Slab;
 
 /// The Nodes that pass all tests for a key but that of capacity. They are its *members*, each with
 /// its points.
@@ -22,7 +23,7 @@ pub(super) struct Ring {
     /// members, and the scheduler the others.
     pub selected: Explanation,
     /// Addresses of these pools without a Node.
-    pub unassigned: BTreeMap<Order, u32>,
+    pub unassigned: BTreeMap<Order, usize>,
     circle: RingPoints,
     members: Slab<Member>,
     /// Members with room and a point of their own, which are those that a search can find.
@@ -31,7 +32,7 @@ pub(super) struct Ring {
 
 #[derive(Clone, Debug)]
 struct Member {
-    node: u32,
+    node: usize,
     load: u32,
     room: bool,
     /// How many of its points are its own. A Node can share all its points with one of a smaller
@@ -69,7 +70,7 @@ impl Ring {
     }
 
     /// Adds a Node. Returns its seat.
-    pub fn add_node(&mut self, node: u32, nodes: &Slab<Node>, room: bool) -> u32 {
+    pub fn add_node(&mut self, node: usize, nodes: &Slab<Node>, room: bool) -> usize {
         *self.selected.member_count_mut(room) += 1;
         let new = &nodes[node];
         let seat = self.members.insert(Member {
@@ -81,7 +82,7 @@ impl Ring {
         });
         for &point in &new.points {
             let members = &self.members;
-            let precedes = |other: u32| new.name < nodes[members[other].node].name;
+            let precedes = |other: usize| new.name < nodes[members[other].node].name;
             let Insertion::Owned { before } = self.circle.insert(point, seat, precedes) else {
                 continue;
             };
@@ -97,7 +98,7 @@ impl Ring {
     }
 
     /// Takes a Node out of the ring.
-    pub fn remove_node(&mut self, seat: u32, points: &[u32]) {
+    pub fn remove_node(&mut self, seat: usize, points: &[u32]) {
         self.remove_from_level(seat);
         for &point in points {
             let Removal::Owned {
@@ -116,7 +117,7 @@ impl Ring {
     }
 
     /// A member's load, or whether it has room, changed.
-    pub fn set_load(&mut self, seat: u32, points: &[u32], load: u32, room: bool) {
+    pub fn set_load(&mut self, seat: usize, points: &[u32], load: u32, room: bool) {
         self.remove_from_level(seat);
         let member = &mut self.members[seat];
         member.load = load;
@@ -131,7 +132,7 @@ impl Ring {
         self.update_level(seat);
     }
 
-    fn remove_from_level(&mut self, seat: u32) {
+    fn remove_from_level(&mut self, seat: usize) {
         let member = &mut self.members[seat];
         if let Some(slot) = member.slot.take()
             && let Some(moved) = self.levels.remove(member.load, slot)
@@ -141,7 +142,7 @@ impl Ring {
     }
 
     /// Puts a member into its level if a search can find it, and takes it out otherwise.
-    fn update_level(&mut self, seat: u32) {
+    fn update_level(&mut self, seat: usize) {
         let member = &mut self.members[seat];
         if !(member.room && member.owned > 0) {
             self.remove_from_level(seat);
@@ -151,7 +152,7 @@ impl Ring {
     }
 
     /// The Nodes that a search can find.
-    pub fn nodes_with_room(&self) -> impl Iterator<Item = u32> {
+    pub fn nodes_with_room(&self) -> impl Iterator<Item = usize> {
         self.levels
             .occupied()
             .flat_map(|level| self.levels.members_at(level))
@@ -159,7 +160,7 @@ impl Ring {
     }
 
     /// The first Node with room from this key on that is `wanted`.
-    pub fn find_first_node(&self, key: u32, wanted: impl Fn(u32) -> bool) -> Option<u32> {
+    pub fn find_first_node(&self, key: u32, wanted: impl Fn(usize) -> bool) -> Option<usize> {
         if self.levels.is_empty() {
             return None;
         }
@@ -173,9 +174,9 @@ impl Ring {
     pub fn find_least_loaded_node(
         &self,
         key: u32,
-        wanted: impl Fn(u32) -> bool,
+        wanted: impl Fn(usize) -> bool,
         nodes: &Slab<Node>,
-    ) -> Option<u32> {
+    ) -> Option<usize> {
         let seat = self
             .levels
             .occupied()
@@ -191,12 +192,12 @@ impl Ring {
         &self,
         level: u32,
         key: u32,
-        wanted: impl Fn(u32) -> bool,
+        wanted: impl Fn(usize) -> bool,
         nodes: &Slab<Node>,
-    ) -> Option<u32> {
+    ) -> Option<usize> {
         let list = self.levels.members_at(level);
         let wanted =
-            |seat: u32| self.members[seat].load == level && wanted(self.members[seat].node);
+            |seat: usize| self.members[seat].load == level && wanted(self.members[seat].node);
         // This ends at the first wanted Node, and saves the walk if a whole level is in a zone that
         // is taken.
         list.iter().find(|seat| wanted(**seat))?;
@@ -215,7 +216,7 @@ impl Ring {
     }
 
     /// The distance along the ring from the key to a member's first own point.
-    fn distance(&self, seat: u32, key: u32, points: &[u32]) -> u32 {
+    fn distance(&self, seat: usize, key: u32, points: &[u32]) -> u32 {
         let (before, behind) = points.split_at(points.partition_point(|point| *point < key));
         let own = behind
             .iter()
@@ -228,8 +229,8 @@ impl Ring {
     /// Returns the ring's inconsistencies.
     pub fn check(&self, nodes: &Slab<Node>, capacity: impl Fn(&Node) -> u32) -> Vec<String> {
         let mut wrong = Vec::new();
-        let mut points: Vec<(u32, &str, u32)> = Vec::new();
-        for (seat, member) in self.members.iter() {
+        let mut points: Vec<(u32, &str, usize)> = Vec::new();
+        for (seat, member) in &self.members {
             let node = &nodes[member.node];
             points.extend(node.points.iter().map(|hash| (*hash, &*node.name, seat)));
             if member.load != node.load() || member.room != (node.load() < capacity(node)) {
@@ -263,7 +264,7 @@ impl Ring {
         // Of the Nodes that share a point, the one with the smallest name owns it.
         points.sort_unstable();
         let mut expected = Vec::with_capacity(points.len());
-        let mut owned_by_seat: BTreeMap<u32, usize> = BTreeMap::new();
+        let mut owned_by_seat: BTreeMap<usize, usize> = BTreeMap::new();
         for sharers in points.chunk_by(|a, b| a.0 == b.0) {
             let (_, _, owner) = sharers[0];
             *owned_by_seat.entry(owner).or_default() += 1;
@@ -275,7 +276,7 @@ impl Ring {
             wrong.push("the points of a ring are not those of its Nodes".to_owned());
         }
 
-        for (seat, member) in self.members.iter() {
+        for (seat, member) in &self.members {
             let owned = owned_by_seat.get(&seat).copied().unwrap_or(0);
             if owned != member.owned {
                 wrong.push(format!(
@@ -338,7 +339,7 @@ mod tests {
         );
         for passed in [&[][..], &[0, 40]] {
             for key in (0..4_096_u32).map(|i| i << 20).chain([u32::MAX]) {
-                let wanted = |seat: u32| {
+                let wanted = |seat: usize| {
                     ring.members[seat].load == 0 && !passed.contains(&ring.members[seat].node)
                 };
                 let found =

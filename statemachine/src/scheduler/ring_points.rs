@@ -49,8 +49,8 @@ struct Point {
 }
 
 impl Point {
-    fn member(self) -> u32 {
-        self.tagged >> 1
+    fn member(self) -> usize {
+        (self.tagged >> 1) as usize
     }
 
     fn is_open(self) -> bool {
@@ -62,7 +62,7 @@ impl Point {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Insertion {
     /// The new member owns it. `before` is its previous owner, if it had one.
-    Owned { before: Option<u32> },
+    Owned { before: Option<usize> },
     /// Another member with a smaller name owns it.
     Shared,
 }
@@ -71,7 +71,7 @@ pub(super) enum Insertion {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Removal {
     /// The removed member owned it. `next_owner` takes it over, if there is one.
-    Owned { next_owner: Option<u32> },
+    Owned { next_owner: Option<usize> },
     /// Another member still owns it.
     Shared,
 }
@@ -96,7 +96,12 @@ impl RingPoints {
 
     /// Adds a point, which is closed at first. `precedes(other)` says whether the new member's name
     /// is smaller than that of `other`.
-    pub fn insert(&mut self, hash: u32, member: u32, precedes: impl Fn(u32) -> bool) -> Insertion {
+    pub fn insert(
+        &mut self,
+        hash: u32,
+        member: usize,
+        precedes: impl Fn(usize) -> bool,
+    ) -> Insertion {
         if self.points >= self.buckets.len() * MAX_POINTS_PER_BUCKET {
             self.grow();
         }
@@ -111,13 +116,8 @@ impl RingPoints {
             + sharers
                 .take_while(|point| !precedes(point.member()))
                 .count();
-        bucket.points.insert(
-            at,
-            Point {
-                hash,
-                tagged: member << 1,
-            },
-        );
+        let tagged = u32::try_from(member << 1).expect("fewer than 2^31 members fit into memory");
+        bucket.points.insert(at, Point { hash, tagged });
         if at > first {
             return Insertion::Shared;
         }
@@ -133,7 +133,7 @@ impl RingPoints {
     }
 
     /// Removes a point. The next owner's point is closed.
-    pub fn remove(&mut self, hash: u32, member: u32) -> Removal {
+    pub fn remove(&mut self, hash: u32, member: usize) -> Removal {
         self.points -= 1;
         let index = self.bucket_index(hash);
         let points = &self.buckets[index].points;
@@ -158,7 +158,7 @@ impl RingPoints {
     }
 
     /// Opens or closes the point, if it is the member's own.
-    pub fn set_open(&mut self, hash: u32, member: u32, open: bool) {
+    pub fn set_open(&mut self, hash: u32, member: usize, open: bool) {
         let index = self.bucket_index(hash);
         if let Some(at) = self.position(index, hash, member) {
             self.set_open_at(index, at, open);
@@ -166,12 +166,12 @@ impl RingPoints {
     }
 
     /// Whether the point at this hash is the member's own.
-    pub fn is_owned_by(&self, hash: u32, member: u32) -> bool {
+    pub fn is_owned_by(&self, hash: u32, member: usize) -> bool {
         self.position(self.bucket_index(hash), hash, member)
             .is_some()
     }
 
-    fn position(&self, index: usize, hash: u32, member: u32) -> Option<usize> {
+    fn position(&self, index: usize, hash: u32, member: usize) -> Option<usize> {
         let points = &self.buckets[index].points;
         let at = points.iter().position(|point| point.hash >= hash)?;
         (points[at].hash == hash && points[at].member() == member).then_some(at)
@@ -199,7 +199,7 @@ impl RingPoints {
 
     /// The member of the first open point from the key on that `wanted` accepts. After the last
     /// point comes the first.
-    pub fn find_open_member(&self, key: u32, wanted: impl Fn(u32) -> bool) -> Option<u32> {
+    pub fn find_open_member(&self, key: u32, wanted: impl Fn(usize) -> bool) -> Option<usize> {
         let find = |points: &[Point]| {
             points
                 .iter()
@@ -250,7 +250,7 @@ impl RingPoints {
     }
 
     /// Every point in order: its hash, its member, and whether it is open.
-    pub fn iter(&self) -> impl Iterator<Item = (u32, u32, bool)> {
+    pub fn iter(&self) -> impl Iterator<Item = (u32, usize, bool)> {
         self.buckets
             .iter()
             .flat_map(|bucket| &bucket.points)
@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn a_shared_point_passes_to_the_next_owner_and_back() {
         let mut circle = RingPoints::new();
-        let precedes = |member: u32| move |other: u32| member < other;
+        let precedes = |member: usize| move |other: usize| member < other;
         assert_eq!(
             circle.insert(7, 2, precedes(2)),
             Insertion::Owned { before: None }

@@ -48,7 +48,7 @@ impl Scheduler {
 
     /// The zones that an address skips while it has a choice, the longest list first. `None` stands
     /// for the Nodes without a zone. There is no list unless its Egress is zonal.
-    pub(super) fn list_skipped_zones(&self, address: u32) -> Vec<Vec<Option<&Name>>> {
+    pub(super) fn list_skipped_zones(&self, address: usize) -> Vec<Vec<Option<&Name>>> {
         let own = &self.addresses[address];
         if self.policy == Policy::ConsistentHash
             || !self.zonal.contains(&self.egresses[own.egress].name)
@@ -71,11 +71,11 @@ impl Scheduler {
         with_unzoned.into_iter().chain([taken]).collect()
     }
 
-    pub(super) fn is_in_zones(&self, node: u32, zones: &[Option<&Name>]) -> bool {
+    pub(super) fn is_in_zones(&self, node: usize, zones: &[Option<&Name>]) -> bool {
         !zones.is_empty() && zones.contains(&self.zone_of(node))
     }
 
-    fn zone_of(&self, node: u32) -> Option<&Name> {
+    fn zone_of(&self, node: usize) -> Option<&Name> {
         zone(&self.nodes[node].input.as_ref()?.labels)
     }
 }
