@@ -178,6 +178,15 @@ fn each_mistake_with_tls_is_named() {
         .expect(0);
     }
 
+    // Copied out of a manifest, and saved by Windows PowerShell.
+    let indented = format!("\u{feff}  {}", read("admin/ca.crt").replace('\n', "\r\n  "));
+    let utf16: Vec<u8> = indented.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::write(directory.join("saved.crt"), utf16).expect("writes");
+    holdfast(&format!(
+        "pool list --endpoints https://{tls} --cacert saved.crt --cert admin/tls.crt --key admin/tls.key"
+    ))
+    .expect(0);
+
     let [a, b]: [String; 2] = free_addresses(2).try_into().expect("two");
     let files = "--cert-file half.crt --key-file half.key --trusted-ca-file admin/ca.crt";
     let ran = holdfast(&format!(

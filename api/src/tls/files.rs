@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use encoding_rs::UTF_8;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -150,8 +151,9 @@ fn read_pem_file(path: &Path) -> Result<PemText, CredentialError> {
 
 /// The PEM parser silently skips a block whose first line is indented, has a byte order mark, or
 /// continues the last line of the previous block, as after `cat` of files without a final newline.
-fn normalize_pem(text: &[u8]) -> Vec<u8> {
-    let text = String::from_utf8_lossy(text)
+fn normalize_pem(bytes: &[u8]) -> Vec<u8> {
+    let (text, ..) = UTF_8.decode(bytes);
+    let text = text
         .replace('\u{feff}', "\n")
         .replace("----------BEGIN", "-----\n-----BEGIN");
     text.lines()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use encoding_rs::UTF_8;
 use holdfast_api::host::EndpointUrl;
 use holdfast_api::tls::{CredentialFiles, Credentials, KeyPairFiles};
 use holdfast_api::{Access, Client, ClientError, v1};
@@ -274,14 +275,10 @@ impl ClientArguments {
         let read = |path: &PathBuf| {
             let refused =
                 |why: &str| Failure::Usage(format!("token-file: {}: {why}", path.display()));
-            let text =
-                std::fs::read_to_string(path).map_err(|error| refused(&error.to_string()))?;
-            match text
-                .trim_start_matches('\u{feff}')
-                .split_whitespace()
-                .collect::<Vec<_>>()[..]
-            {
-                [token] => Ok(token.to_owned()),
+            let bytes = std::fs::read(path).map_err(|error| refused(&error.to_string()))?;
+            let (text, _, is_malformed) = UTF_8.decode(&bytes);
+            match text.split_whitespace().collect::<Vec<_>>()[..] {
+                [token] if !is_malformed => Ok(token.to_owned()),
                 _ => Err(refused("expected one token and nothing else")),
             }
         };

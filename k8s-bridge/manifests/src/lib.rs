@@ -134,13 +134,17 @@ impl Reader {
             path: path.to_owned(),
             error: std::io::Error::other(why),
         };
-        let size = bytes.len();
-        let text = match encoding::decode(bytes) {
+        let text = match encoding::decode(&bytes) {
             Ok(text) => text,
             Err(why) => return self.reject(unreadable(why.to_owned())),
         };
         // Decoding can triple a text, and the parser copies a scalar before we see its length.
-        drop(self.budget.charge(4 * text.len().saturating_sub(size)));
+        drop(
+            self.budget
+                .charge(4 * text.len().saturating_sub(bytes.len())),
+        );
+        drop(bytes);
+
         let earlier = self.problems.len();
         self.read_documents(file, &text);
         if self.problems.len() > earlier

@@ -298,7 +298,8 @@ fn reading_stops_after_many_errors() {
 }
 
 fn values(bytes: impl Into<Vec<u8>>) -> Result<Vec<Value>, ParseError> {
-    let text = encoding::decode(bytes.into()).map_err(|why| ParseError::Invalid(why.to_owned()))?;
+    let text =
+        encoding::decode(&bytes.into()).map_err(|why| ParseError::Invalid(why.to_owned()))?;
     let mut documents = Documents::new(&text, false);
     let mut budget = Budget::default();
     std::iter::from_fn(|| documents.next_document(&mut budget).transpose())
