@@ -5,7 +5,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_k8s_client::{RequestError, with_timeout};
+use holdfast_backoff::ExponentialBackoff;
+use holdfast_k8s_client::{PAUSE_MAX, RequestError, with_timeout};
 use holdfast_k8s_objects::reasons::{EventPriority, EventReason};
 use holdfast_k8s_objects::{FIELD_MANAGER, static_pod};
 use jiff::{SignedDuration, Timestamp};
@@ -34,8 +35,14 @@ const NAME_MAX: usize = 253;
 /// The longest name of a reporting instance, in bytes.
 const INSTANCE_MAX: usize = 128;
 const EVENT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most attempts to create an Event. The backoff doubles each time.
+/// The most attempts to create an Event.
 const ATTEMPTS: u32 = 5;
+/// The delays between those attempts. Events are written one at a time, so they need no jitter.
+const BACKOFF: ExponentialBackoff = ExponentialBackoff {
+    min: Duration::from_millis(500),
+    max: PAUSE_MAX,
+    jitter: 0.0,
+};
 
 /// Writes Events until the future is dropped. The most urgent go first, and repetitions last.
 pub async fn write(unwritten: EventReceivers, objects: Arc<Objects>, report: Arc<Report>) {
@@ -220,7 +227,7 @@ impl Writer {
                 Err(_) => debug!("timed out creating an Event; retrying"),
             }
 
-            sleep(Duration::from_millis(500) * 2_u32.pow(attempt)).await;
+            sleep(BACKOFF.delay_after(attempt)).await;
         }
         false
     }
