@@ -1,4 +1,7 @@
 //! Atomic writes of files that other processes may read at any time.
+//!
+//! The atomic-write-file crate does not fit. It renames a file while that is open for writing, so a
+//! CNI plugin could not run just then, and its random names would pile up on the host with crashes.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};

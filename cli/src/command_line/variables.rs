@@ -24,7 +24,8 @@ const CONFUSABLE_VARIABLES: [(&str, &str, &str); 5] = [
         "HOLDFAST_EGRESS_RESTART_LEASE",
     ),
 ];
-/// From this Jaro similarity on, a known name is suggested.
+/// From this Jaro similarity on, a known name is suggested. Unlike an edit distance, it finds a name
+/// whose last word was left out, such as `TOKEN_FILE` for `TOKEN`.
 const SIMILARITY_MIN: f64 = 0.8;
 const PREFIX: &str = "HOLDFAST_";
 

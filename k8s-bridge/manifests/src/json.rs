@@ -1,5 +1,7 @@
-//! Builds a value from JSON, within the budget. `serde_json`'s own `Value` has none, and hides
-//! duplicate keys.
+//! A visitor for `serde_json`, which handles all of JSON's syntax.
+//!
+//! It adds what the crate's own visitor lacks: it charges the budget, reports duplicate keys, and
+//! reads `1e+06` as an integer, as kubectl does.
 
 use std::fmt;
 

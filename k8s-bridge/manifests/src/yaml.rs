@@ -1,7 +1,13 @@
-//! Builds values from the events of a YAML parser, within the budget.
+//! Builds values from the events of serde-saphyr's parser, which handles all of YAML's syntax.
 //!
-//! serde-saphyr's own deserializer bounds each document by itself, and does not type scalars as
-//! kubectl does.
+//! This file has what the crate's deserializer cannot do, as of 3.3:
+//!
+//! - It types scalars as kubectl does (`scalar`). The deserializer takes `08` for a string and `nO`
+//!   for a boolean, and rejects the commit hash `1234e567` as infinite. A visitor cannot correct
+//!   that, because it sees neither the text of a number nor the quotes of a string.
+//! - A merge replaces the keys before it, as in kubectl. The deserializer keeps them.
+//! - It charges each value and alias to the budget of the whole input before it is built. The
+//!   deserializer's limits count the nodes and bytes of one text, not the memory of its values.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -20,7 +20,8 @@ pub fn bandwidth(ledger: &Ledger, egress: &str) -> Option<(u64, u64)> {
     ))
 }
 
-/// Parses a Kubernetes quantity, such as `10M`, `1.5Gi` or `1e6`, to the nearest `u64`.
+/// Parses a Kubernetes quantity, such as `10M`, `1.5Gi` or `1e6`, to the nearest `u64`. The
+/// `kube_quantity` crate reads a suffix without a number as 0.
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,

@@ -1,4 +1,7 @@
 //! Atomic, crash-safe file replacement.
+//!
+//! The temporary file has a fixed name, so the next write replaces what a crash has left. The
+//! atomic-write-file crate takes a random name, and would leave another file with every crash.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
