@@ -48,23 +48,28 @@ fn read_batches<K>(store: &Store, mut read: impl FnMut(&Ledger, Bound<K>) -> Opt
     }
 }
 
-#[test]
-fn a_scan_of_several_batches_visits_each_grant_once() {
-    use super::Replica;
-    use super::tests::{ip_pool, mock_replica::MockReplica, reserve};
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::grpc::replica::Replica;
+    use crate::grpc::tests::mock_replica::MockReplica;
+    use crate::grpc::tests::{ip_pool, reserve};
 
-    let replica = MockReplica::new();
-    replica.apply_actions(vec![
-        ip_pool("p", "10.0.1.0", "10.0.9.0"),
-        reserve("db", 600, "p"),
-    ]);
-    let store = replica.store();
-    while store.read(Ledger::next_deadline) == Some(0) {
-        replica.apply_empty_entry();
+    #[test]
+    fn a_scan_of_several_batches_visits_each_grant_once() {
+        let replica = MockReplica::new();
+        replica.apply_actions(vec![
+            ip_pool("p", "10.0.1.0", "10.0.9.0"),
+            reserve("db", 600, "p"),
+        ]);
+        let store = replica.store();
+        while store.read(Ledger::next_deadline) == Some(0) {
+            replica.apply_empty_entry();
+        }
+
+        let mut visited = Vec::new();
+        visit_grants_in_batches(&store, |_, address, _| visited.push(address));
+        assert!(visited.len() > 2 * BATCH_ROWS);
+        assert!(store.read(|ledger| ledger.tables().grants().keys().eq(visited)));
     }
-
-    let mut visited = Vec::new();
-    visit_grants_in_batches(&store, |_, address, _| visited.push(address));
-    assert!(visited.len() > 2 * BATCH_ROWS);
-    assert!(store.read(|ledger| ledger.tables().grants().keys().eq(visited)));
 }

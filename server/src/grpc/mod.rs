@@ -2,6 +2,18 @@
 //!
 //! They convert requests into ledger commands and reads, and results into messages. Only the ledger
 //! makes decisions. Every call has a deadline, and every size that a client controls has a limit.
+//!
+//! This file assembles the server. A module imports from its own row and the rows below it, and
+//! never from this file:
+//!
+//! | modules | have |
+//! |---|---|
+//! | `transport`, `connections`, `security`, `same_cluster` | the port, its connections, and its interceptor |
+//! | `ledger`, `ledger_extension`, `cluster`, `cluster_extension`, `agents`, `gateway` | the services |
+//! | `proposal`, `dry_run`, `watch`, `history`, `export`, `backup`, `explain`, `explain_address`, `lists`, `floating_ips`, `floating_pages` | the calls that are long enough for a file |
+//! | `views`, `filter`, `usage`, `lost_pods`, `set_aside`, `kubernetes`, `calling_agents` | the messages and counts that calls and metrics share |
+//! | `page`, `batches`, `disk_reads`, `deadline`, `backpressure`, `unbuffered`, `report_limits`, `status` | limits, and errors |
+//! | `replica`, `node` | the replica that the services use |
 
 mod agents;
 mod backpressure;
@@ -80,6 +92,7 @@ use ledger::LedgerService;
 use ledger_extension::ExtensionService;
 pub use lost_pods::lost_pod_addresses;
 pub use replica::Replica;
+pub(crate) use replica::STALENESS_MAX;
 use same_cluster::SameCluster;
 pub use security::Security;
 pub(crate) use set_aside::count_set_aside_addresses;

@@ -11,6 +11,9 @@ use holdfast_raft::{
 use holdfast_statemachine::{Command, Millis, Revision, Store};
 use tokio::sync::watch;
 
+/// A replica that has not heard from a leader for this long is not ready, and ends its watches.
+pub(crate) const STALENESS_MAX: Duration = Duration::from_secs(10);
+
 /// The interface between the gRPC services and a replica. [`Node`](holdfast_raft::Node) implements
 /// it; tests use a mock.
 pub trait Replica: Clone + Send + Sync + 'static {

@@ -12,9 +12,8 @@ use tonic::Status;
 
 use super::filter::matches_subject;
 use super::page::split_into_chunks;
-use super::replica::Replica;
+use super::replica::{Replica, STALENESS_MAX};
 use super::{disk_reads, status};
-use crate::metrics::STALENESS_MAX;
 use crate::wire::{Subject, change};
 
 /// Changes read per batch.

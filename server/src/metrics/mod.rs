@@ -29,7 +29,6 @@ use tracing::info;
 use crate::archive::Progress;
 use crate::grpc::{Kubernetes, unless_disk_stalls};
 use readiness::Readiness;
-pub(crate) use readiness::STALENESS_MAX;
 use scrape::Scrape;
 
 /// One scrape at a time. The port is unauthenticated, and scrapes share their threads with applying

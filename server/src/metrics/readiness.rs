@@ -6,10 +6,8 @@ use axum::http::StatusCode;
 use holdfast_bridge::report;
 use holdfast_raft::{Node, Phase, Role, Status};
 
-use crate::grpc::Kubernetes;
+use crate::grpc::{Kubernetes, STALENESS_MAX};
 
-/// A replica that has not heard from a leader for this long is not ready, and ends its watches.
-pub(crate) const STALENESS_MAX: Duration = Duration::from_secs(10);
 /// Timeout of the linearizable read. It must be below the readiness probe's timeout of 2 s.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// `mirror-synced` fails once an update to the API server has been pending for this long.
