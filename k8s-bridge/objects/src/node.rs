@@ -7,6 +7,10 @@ use serde::Deserialize;
 use super::ObjectMeta;
 use super::metadata::null_is_default;
 
+/// A kubelet reports a graceful shutdown only by this message in its `Ready` condition
+/// (`ShutdownStatus` in `pkg/kubelet/nodeshutdown` of Kubernetes 1.36).
+const SHUTTING_DOWN: &str = "node is shutting down";
+
 /// A Node.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Node {
@@ -26,6 +30,18 @@ impl Node {
         "projectcalico.org/IPv4Address",
         "projectcalico.org/IPv6Address",
     ];
+
+    /// The condition `Ready`. A Node has none until a kubelet or the node controller reports on it.
+    pub fn ready_condition(&self) -> Option<&NodeCondition> {
+        let mut conditions = self.status.conditions.iter();
+        conditions.find(|condition| &*condition.kind == "Ready")
+    }
+
+    /// Whether its kubelet reports a graceful shutdown.
+    pub fn is_shutting_down(&self) -> bool {
+        self.ready_condition()
+            .is_some_and(|condition| condition.message.contains(SHUTTING_DOWN))
+    }
 
     /// Whether the CNI says that it is not ready here: by the condition `NetworkUnavailable`, or by
     /// Cilium's taint.

@@ -9,10 +9,6 @@ use holdfast_k8s_selection::Reach;
 use holdfast_statemachine::{Name, address};
 use ipnet::IpNet;
 
-/// A kubelet reports a graceful shutdown only by this message in its `Ready` condition
-/// (`ShutdownStatus` in `pkg/kubelet/nodeshutdown` of Kubernetes 1.36).
-pub(super) const SHUTTING_DOWN: &str = "node is shutting down";
-
 /// The cluster topology that is sent to every Node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
@@ -66,9 +62,6 @@ impl ClusterParts {
         let addresses: Vec<_> = listed
             .filter_map(|it| address::parse(&it.address).ok())
             .collect();
-        let mut conditions = node.status.conditions.iter();
-        let shuts_down =
-            conditions.any(|it| &*it.kind == "Ready" && it.message.contains(SHUTTING_DOWN));
         let networks: Vec<IpNet> = node
             .spec
             .pod_cidrs
@@ -84,7 +77,7 @@ impl ClusterParts {
         let now = (
             ClusterNode {
                 addresses,
-                leaving: cordoned || shuts_down,
+                leaving: cordoned || node.is_shutting_down(),
                 cordoned,
                 calico_addresses,
             },

@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
-use holdfast_k8s_client::{RequestError, with_timeout};
+use holdfast_k8s_client::{Nodes, RequestError, Watched, with_timeout};
+use holdfast_k8s_objects::Object;
 use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 use kube::{Api, Client};
 use tokio::sync::{mpsc, oneshot};
-
-use super::cluster::SHUTTING_DOWN;
 
 /// This replica has not listed the Pods: it is not the leader, or the API server has not responded
 /// yet.
@@ -45,15 +44,12 @@ impl PodReader {
 
     /// Whether a Node's kubelet reports a graceful shutdown.
     pub async fn read_is_shutting_down(&self, node: &str) -> Result<bool, RequestError> {
-        let node = with_timeout(Api::<Node>::all(self.0.clone()).get_opt(node)).await?;
+        let nodes = Watched::<Nodes>::api(self.0.clone());
+        let Some(found) = with_timeout(nodes.get_opt(node)).await? else {
+            return Ok(false);
+        };
 
-        let conditions = node.and_then(|node| node.status?.conditions);
-        Ok(conditions.into_iter().flatten().any(|condition| {
-            condition.type_ == "Ready"
-                && condition
-                    .message
-                    .is_some_and(|text| text.contains(SHUTTING_DOWN))
-        }))
+        Ok(matches!(&found.live.object, Ok(Object::Node(node)) if node.is_shutting_down()))
     }
 }
 
