@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::PutExclusions;
+use tracing::debug;
 
 use crate::failed_ips::FailedIps;
 use crate::health::Health;
@@ -25,17 +26,20 @@ pub fn compute_changes(
     failed_ips: &FailedIps,
     now: Instant,
 ) -> Vec<(Name, BTreeSet<Name>)> {
+    // A row that no pool needs stays empty, which deletes it.
     let mut wanted: BTreeMap<_, _> = placements
         .exclusions
         .keys()
         .map(|node| (node.clone(), BTreeSet::new()))
         .collect();
+
     let mut loads = BTreeMap::<&Name, usize>::new();
     for item in placements.list_egress_ips() {
         if let Place::On(node) = &item.place {
             *loads.entry(node).or_default() += 1;
         }
     }
+
     let unwanted = Unwanted {
         unready_networks,
         failed_ips,
@@ -45,9 +49,16 @@ pub fn compute_changes(
             select_excluded_nodes(pool, placements, agents, health, &unwanted, &mut loads, now)
         {
             let pools = wanted.entry(node.clone()).or_default();
-            pools.extend((pools.len() < PutExclusions::POOLS_MAX).then(|| pool.name.clone()));
+
+            // The ledger would reject a longer row, and the other Nodes' rows with it.
+            if pools.len() >= PutExclusions::POOLS_MAX {
+                debug!(%node, pool = %pool.name, "too many exclusions; the Node stays eligible");
+                continue;
+            }
+            pools.insert(pool.name.clone());
         }
     }
+
     wanted.retain(|node, pools| placements.exclusions.get(node) != Some(pools));
     wanted.into_iter().take(PutExclusions::MAX).collect()
 }
@@ -79,6 +90,7 @@ fn select_excluded_nodes<'a>(
         let Some(agent) = agents.get(node).filter(|agent| agent.may_host_ips()) else {
             continue;
         };
+
         let was_excluded = || {
             placements
                 .exclusions
@@ -95,6 +107,7 @@ fn select_excluded_nodes<'a>(
             // An agent that restarts has not checked its Node yet.
             None => !host.is_cordoned && was_excluded(),
         };
+
         // A CNI's agent restarts without disturbing traffic, so the Node's present IPs stay.
         let hosts_pool = || {
             placements.list_placed().any(|(item, host)| {
@@ -109,44 +122,49 @@ fn select_excluded_nodes<'a>(
             || is_avoided
             || (unwanted.unready_networks.contains(node) && !hosts_pool());
 
-        match (is_faulty, takes_no_ips) {
-            (true, _) => faulty.push(node),
-            (false, true) => cordoned.push(node),
-            (false, false) if agent.accepts_new_ips() && !is_gateway_unreachable => {
-                others.push((node, host.capacity));
-            }
-            (false, false) => {}
+        if is_faulty {
+            faulty.push(node);
+        } else if takes_no_ips {
+            cordoned.push(node);
+        } else if agent.accepts_new_ips() && !is_gateway_unreachable {
+            others.push((node, host.capacity));
         }
     }
-    if others.is_empty() {
-        return if cordoned.is_empty() {
-            Vec::new()
-        } else {
-            faulty
-        };
+
+    // An IP is no worse off on a faulty Node than on none.
+    if others.is_empty() && cordoned.is_empty() {
+        return Vec::new();
     }
+    // A cordoned Node still passes traffic, so the IPs go there.
+    if others.is_empty() {
+        return faulty;
+    }
+
     let needs_room = |place: &Place| match place {
         Place::On(node) => cordoned.contains(&node) || faulty.contains(&node),
         place => matches!(place, Place::Nowhere),
     };
     let needed = placements
         .list_egress_ips()
-        .filter(|item| item.pool.as_ref() == Some(&pool.name) && needs_room(&item.place));
+        .filter(|item| item.pool.as_ref() == Some(&pool.name) && needs_room(&item.place))
+        .count();
     let room = |(node, capacity): &(&'a Name, usize)| {
         repeat_n(
             *node,
             capacity.saturating_sub(loads.get(node).copied().unwrap_or(0)),
         )
     };
-    let needed = needed.count();
-    let slots = others.iter().flat_map(room);
-    let slots: Vec<_> = slots.take(needed).collect();
-    if slots.len() == needed {
-        // The next pool must not count the same capacity.
-        for node in slots {
-            *loads.entry(node).or_default() += 1;
-        }
-        faulty.append(&mut cordoned);
+    let slots: Vec<_> = others.iter().flat_map(room).take(needed).collect();
+
+    // Without the cordoned Nodes, some IPs would have no Node.
+    if slots.len() < needed {
+        return faulty;
     }
+
+    // The next pool must not count the same capacity.
+    for node in slots {
+        *loads.entry(node).or_default() += 1;
+    }
+    faulty.append(&mut cordoned);
     faulty
 }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
+use tracing::debug;
 
 use crate::messages::{STALL_THRESHOLD, StreamOutput};
 
@@ -44,23 +45,19 @@ impl Renewer {
     pub fn handle_output(&mut self, stream: u64, output: &StreamOutput) {
         match output {
             StreamOutput::Delegate { until, number } => {
-                let until = self
-                    .delegations
-                    .get(&stream)
-                    .map_or(*until, |it| it.until.max(*until));
-                self.delegations.insert(
-                    stream,
-                    Delegation {
-                        until,
-                        number: *number,
-                    },
-                );
+                // The renewer may have answered a heartbeat that the coordinator has yet to read.
+                let until = match self.delegations.get(&stream) {
+                    Some(previous) => previous.until.max(*until),
+                    None => *until,
+                };
+                let number = *number;
+                self.delegations
+                    .insert(stream, Delegation { until, number });
             }
             StreamOutput::Order(order, _) => {
-                _ = self
-                    .delegations
-                    .entry(stream)
-                    .and_modify(|it| it.number = order.number);
+                if let Some(delegation) = self.delegations.get_mut(&stream) {
+                    delegation.number = order.number;
+                }
             }
             StreamOutput::RevokeDelegation | StreamOutput::Close => {
                 _ = self.delegations.remove(&stream);
@@ -69,17 +66,29 @@ impl Renewer {
         }
     }
 
-    /// Returns `None` if the coordinator has to answer. A stopping agent needs a restart lease or a
-    /// shutdown ack from it.
+    /// Returns `None` if the coordinator has to answer.
     pub fn begin_renewal(
         &self,
         stream: u64,
         report: &v1::NodeReport,
         now: Instant,
     ) -> Option<Renewal> {
-        self.delegations.get(&stream).filter(|it| now < it.until)?;
-        let is_routine = report.lease != 0 && report.last_lease_ms.is_none();
-        is_routine.then_some(Renewal {
+        let delegation = self.delegations.get(&stream)?;
+
+        // Only the coordinator knows whether it has declared the Node lost since.
+        if now >= delegation.until {
+            return None;
+        }
+        // The agent has armed no lease that could be granted.
+        if report.lease == 0 {
+            return None;
+        }
+        // A stopping agent needs a restart lease or a shutdown ack.
+        if report.last_lease_ms.is_some() {
+            return None;
+        }
+
+        Some(Renewal {
             stream,
             lease_key: report.lease,
             received: now,
@@ -95,10 +104,29 @@ impl Renewer {
         caught_up: Instant,
         now: Instant,
     ) -> Option<v1::NodeOrder> {
-        let delegation = self
-            .delegations
-            .get_mut(&renewal.stream)
-            .filter(|it| is_leader && now < it.until)?;
+        let stream = renewal.stream;
+
+        // The next leader waits only for the leases that were armed before its election.
+        if !is_leader {
+            debug!(
+                stream,
+                "not renewing the lease: this replica is not the leader"
+            );
+            return None;
+        }
+
+        // The coordinator may have declared the Node lost before the heartbeat was in its queue.
+        let delegation = self.delegations.get_mut(&stream)?;
+        if now >= delegation.until {
+            let late_by = now - delegation.until;
+            debug!(
+                stream,
+                ?late_by,
+                "not renewing the lease: the heartbeat was queued too late"
+            );
+            return None;
+        }
+
         delegation.until = renewal.received + self.lease;
         Some(v1::NodeOrder {
             number: delegation.number,
@@ -137,7 +165,7 @@ fn a_heartbeat_that_is_queued_late_or_by_a_deposed_leader_gets_no_grant() {
     assert_eq!(
         renewer
             .finish_renewal(renewal, true, start, start)
-            .map(|it| (it.lease, it.number)),
+            .map(|grant| (grant.lease, grant.number)),
         Some((7, 4))
     );
 }
