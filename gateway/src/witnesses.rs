@@ -7,6 +7,7 @@
 
 mod bounds;
 mod messages;
+mod quiet_spans;
 mod selection;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -17,8 +18,10 @@ use holdfast_api::gateway::derive_key;
 use holdfast_api::v1;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
+use tracing::debug;
 
 use self::messages::{NO_KEY, from_message, to_message};
+use self::quiet_spans::QuietSpans;
 use crate::lease::{Agent, Identity};
 use crate::options::with_margin;
 use crate::placements::{Host, NO_WITNESS_LABEL, Placements};
@@ -86,10 +89,10 @@ pub struct WitnessSets {
 
 impl WitnessSets {
     pub fn new(cluster: u64, recorded: Option<&Witnesses>, now: Instant) -> WitnessSets {
-        let are_own = recorded.is_some_and(|it| it.cluster == cluster);
+        let are_own = recorded.is_some_and(|row| row.cluster == cluster);
         WitnessSets {
             cluster,
-            sets: recorded.map_or_default(|it| it.sets.clone()),
+            sets: recorded.map_or_default(|row| row.sets.clone()),
             proposed: None,
             changed_at: now,
             retired_leases_end: now,
@@ -114,14 +117,14 @@ impl WitnessSets {
     pub fn is_member(&self, node: &Name) -> bool {
         self.sets
             .last()
-            .is_some_and(|set| set.members.iter().any(|it| it.node == *node))
+            .is_some_and(|set| set.members.iter().any(|member| member.node == *node))
     }
 
     pub fn members(&self) -> impl Iterator<Item = &Name> {
         self.sets
             .iter()
             .flat_map(|set| &set.members)
-            .map(|it| &it.node)
+            .map(|member| &member.node)
     }
 
     /// Whether a failover may depend on this Node's answer, now or once the pending proposal
@@ -131,7 +134,7 @@ impl WitnessSets {
             .iter()
             .chain(self.proposed.iter().flatten())
             .flat_map(|set| &set.members)
-            .any(|it| it.node == *node)
+            .any(|member| member.node == *node)
     }
 
     /// Records a running agent's identity, which proves that earlier boots of its machine have
@@ -143,12 +146,12 @@ impl WitnessSets {
     pub fn close_stream(&mut self, node: &Name) {
         self.witness_reports
             .entry(node.clone())
-            .and_modify(|it| it.is_open = false);
+            .and_modify(|state| state.is_open = false);
     }
 
     pub fn forget_deleted_nodes(&mut self, placements: &Placements) {
         self.witness_reports
-            .retain(|node, it| it.is_open || placements.nodes.contains_key(node));
+            .retain(|node, state| state.is_open || placements.nodes.contains_key(node));
         self.identities
             .retain(|node, _| placements.nodes.contains_key(node));
     }
@@ -170,7 +173,8 @@ impl WitnessSets {
             .max()
             .unwrap_or_default();
 
-        let Some(it) = self.witness_reports.get_mut(node).filter(|it| it.is_open) else {
+        let state = self.witness_reports.get_mut(node);
+        let Some(state) = state.filter(|state| state.is_open) else {
             // A new agent process restarts its count of vouches.
             let witness_state = WitnessState {
                 identity: identity.clone(),
@@ -191,57 +195,65 @@ impl WitnessSets {
             return self.record_identity(node, identity);
         };
 
-        let has_vouched = it.report.vouches != report.vouches;
-        let has_moved_on = it.report.generation != report.generation;
-        it.quiet_since = if has_vouched { now } else { it.quiet_since };
-        it.generation_since = if has_moved_on {
-            now
-        } else {
-            it.generation_since
-        };
-        it.last_quiet = if now >= it.quiet_since + longest {
-            now
-        } else {
-            it.last_quiet
-        };
+        // A report does not say when these happened, so the latest possible time counts.
+        if state.report.vouches != report.vouches {
+            state.quiet_since = now;
+        }
+        if state.report.generation != report.generation {
+            state.generation_since = now;
+        }
+        if now >= state.quiet_since + longest {
+            state.last_quiet = now;
+        }
 
-        it.answered_roll_call = it
-            .pending_roll_call
-            .take_if(|(number, _)| report.received >= *number)
-            .map(|(_, at)| at)
-            .or(it.answered_roll_call);
+        // Only a report that follows the roll call counts every vouch from before it.
+        if let Some((number, sent)) = state.pending_roll_call
+            && report.received >= number
+        {
+            debug!(%node, order = number, vouches = report.vouches, "a witness has answered the roll call");
+            state.pending_roll_call = None;
+            state.answered_roll_call = Some(sent);
+        }
 
-        it.report = report;
-        it.last_heartbeat = now;
+        state.report = report;
+        state.last_heartbeat = now;
     }
 
     /// Adds the sets that an agent has from before this cluster.
     fn learn_sets(&mut self, node: &Name, reported: Vec<WitnessSet>, now: Instant) {
-        let Some(newest) = reported.iter().map(|it| it.generation).max() else {
+        let Some(newest) = reported.iter().map(|set| set.generation).max() else {
             return;
         };
+        // This cluster writes the row only after the earlier leases have been cleared.
         if self.are_own || self.proposed.is_some() {
             return;
         }
+
         // The members of a backup's set may have left long ago. If it is still in use, agents
         // report it.
         self.sets
-            .retain(|it| it.key == NO_KEY || it.generation > newest);
+            .retain(|set| set.key == NO_KEY || set.generation > newest);
+
         for set in reported {
-            if self.sets.iter().all(|it| it.generation != set.generation) {
+            let generation = set.generation;
+            let is_new = self.sets.iter().all(|known| known.generation != generation);
+            if is_new {
+                // The row must keep room for this cluster's own set.
                 if self.sets.len() + 1 >= Witnesses::SETS_MAX {
+                    debug!(%node, generation, "ignoring a reported witness set: there are too many");
                     continue;
                 }
-                self.sets.push(set.clone());
+
+                debug!(%node, generation, "honouring a witness set that the ledger lacks");
+                self.sets.push(set);
                 self.changed_at = now;
                 self.has_unconfirmed_set = true;
             }
-            self.reporters
-                .entry(set.generation)
-                .or_default()
-                .insert(node.clone());
+
+            let reporters = self.reporters.entry(generation).or_default();
+            reporters.insert(node.clone());
         }
-        self.sets.sort_by_key(|it| it.generation);
+        self.sets.sort_by_key(|set| set.generation);
     }
 
     /// Records which members are gone, and starts roll calls for the leases that have ended by
@@ -269,139 +281,173 @@ impl WitnessSets {
             });
         }
 
-        let is_gone = |set: &WitnessSet, member: &Witness| {
-            // Another machine may be a clone that runs beside the member. But a reported set may
-            // also name machines that were reinstalled since, or never existed.
-            let is_successor = |it: &Identity| {
-                it.boot != member.boot && (it.machine == member.machine || set.key == NO_KEY)
-            };
-            let host = placements.nodes.get(&member.node);
-            self.identities.get(&member.node).is_some_and(is_successor)
-                || host.is_none_or(|host| {
-                    host.uid != member.node_uid
-                        || host.is_stopped
-                        || host.is_excluded_from_witnesses()
-                })
-        };
-
-        let members = self
-            .sets
-            .iter()
-            .flat_map(|set| set.members.iter().map(move |member| (set, member)));
-        let gone = members
-            .filter(|(set, it)| is_gone(set, it))
-            .map(|(set, it)| (set.generation, it.node.clone()));
-        self.gone_since = gone
-            .map(|key| {
-                (
-                    key.clone(),
-                    self.gone_since.get(&key).copied().unwrap_or(now),
-                )
-            })
-            .collect();
-
+        self.update_gone_members(placements, now);
         self.excluded = self
             .members()
             .filter(|node| is_excluded(node))
             .cloned()
             .collect();
 
-        let earliest_confirmation = self.changed_at.max(granted_end);
-        self.earliest_confirmation = earliest_confirmation;
         // Only an agent can report a set that is newer than the backup.
-        let is_cleared = self.has_unconfirmed_set
+        self.earliest_confirmation = self.changed_at.max(granted_end);
+        let has_confirmed = self.has_unconfirmed_set
             && !self.witness_reports.is_empty()
-            && self.have_cleared(earliest_confirmation, now);
-        self.has_unconfirmed_set &= !is_cleared;
+            && self.have_cleared(self.earliest_confirmation, now);
+        if has_confirmed {
+            debug!(
+                sets = self.sets.len(),
+                "the witnesses have cleared all leases from before the restore"
+            );
+            self.has_unconfirmed_set = false;
+        }
 
-        let doubted = (self.has_unconfirmed_set && now >= earliest_confirmation)
-            .then_some(earliest_confirmation);
-        self.roll_call_needed_for = overdue.max(doubted).map(|it| it.max(self.changed_at));
-        is_cleared
+        let mut needed_for = overdue;
+        if self.has_unconfirmed_set && now >= self.earliest_confirmation {
+            needed_for = needed_for.max(Some(self.earliest_confirmation));
+        }
+        // No moment before the last change of the sets can be cleared.
+        self.roll_call_needed_for = needed_for.map(|moment| moment.max(self.changed_at));
+        has_confirmed
+    }
+
+    fn update_gone_members(&mut self, placements: &Placements, now: Instant) {
+        let mut gone_since = HashMap::new();
+        for set in &self.sets {
+            for member in &set.members {
+                if !self.is_gone(set, member, placements) {
+                    continue;
+                }
+
+                let key = (set.generation, member.node.clone());
+                let known = self.gone_since.get(&key).copied();
+                if known.is_none() {
+                    debug!(node = %member.node, generation = set.generation, "a witness is gone");
+                }
+                gone_since.insert(key, known.unwrap_or(now));
+            }
+        }
+        self.gone_since = gone_since;
+    }
+
+    /// Whether a member is known, or declared by an operator, to vouch no more.
+    fn is_gone(&self, set: &WitnessSet, member: &Witness, placements: &Placements) -> bool {
+        // Another machine may be a clone that runs beside the member. But a reported set may also
+        // name machines that were reinstalled since, or never existed.
+        if let Some(latest) = self.identities.get(&member.node)
+            && latest.boot != member.boot
+            && (latest.machine == member.machine || set.key == NO_KEY)
+        {
+            return true;
+        }
+
+        // A Node is assumed to be off once it is deleted.
+        let Some(host) = placements.nodes.get(&member.node) else {
+            return true;
+        };
+        host.uid != member.node_uid || host.is_stopped || host.is_excluded_from_witnesses()
     }
 
     /// Whether there was a moment at or after `since` at which no lease renewed by witnesses was
-    /// valid.
+    /// valid. The kernel extends no expired lease, so one such moment is enough.
     pub fn have_cleared(&self, since: Instant, now: Instant) -> bool {
+        // At an earlier moment, a set other than these may have kept a lease valid.
         let since = since.max(self.changed_at).max(self.retired_leases_end);
-        let spans = |set: &WitnessSet| {
-            set.members
-                .iter()
-                .filter_map(|it| self.vouch_free_span(set, it, now))
-                .collect()
-        };
-        let spans: Vec<Vec<_>> = self.sets.iter().map(spans).collect();
-        let is_clear = |moment: Instant| {
-            let quiet = |spans: &Vec<RangeInclusive<Instant>>| {
-                spans.iter().filter(|it| it.contains(&moment)).count()
-            };
-            self.sets
-                .iter()
-                .zip(&spans)
-                .all(|(set, spans)| quiet(spans) >= blocking_quorum(set))
-        };
-        since <= now
-            && spans
-                .iter()
-                .flatten()
-                .map(|span| since.max(*span.start()))
-                .chain([since])
-                .any(is_clear)
+        if since > now {
+            return false;
+        }
+
+        let sets: Vec<QuietSpans> = self
+            .sets
+            .iter()
+            .map(|set| self.collect_quiet_spans(set, now))
+            .collect();
+
+        // A quorum can begin only at `since`, or when a member falls quiet.
+        let starts = sets.iter().flat_map(QuietSpans::starts);
+        let mut moments = starts.filter(|start| *start > since).chain([since]);
+
+        // Any one set can renew a lease, so all must be blocked at the same moment.
+        moments.any(|moment| sets.iter().all(|set| set.has_blocking_quorum_at(moment)))
+    }
+
+    fn collect_quiet_spans(&self, set: &WitnessSet, now: Instant) -> QuietSpans {
+        let members = set.members.iter();
+        QuietSpans {
+            spans: members
+                .filter_map(|member| self.find_quiet_span(set, member, now))
+                .collect(),
+            blocking_quorum: blocking_quorum(set),
+        }
     }
 
     /// The period in which no lease that this member vouched for was valid.
-    fn vouch_free_span(
+    fn find_quiet_span(
         &self,
         set: &WitnessSet,
         member: &Witness,
         now: Instant,
     ) -> Option<RangeInclusive<Instant>> {
         match self.find_evidence(set, member, now)? {
-            Evidence::Agent(it) => {
-                Some(it.quiet_since + longest_lease(set)..=it.answered_roll_call?)
+            Evidence::Agent(state) => {
+                // It may have vouched since the last roll call that it has answered.
+                let end = state.answered_roll_call?;
+                Some(state.quiet_since + longest_lease(set)..=end)
             }
             Evidence::Gone(since) => Some(since + longest_lease(set)..=now),
         }
     }
 
-    /// An agent that still reports overrides an operator's mark that its Node is gone. An open
-    /// stream alone does not.
     fn find_evidence(
         &self,
         set: &WitnessSet,
         member: &Witness,
         now: Instant,
     ) -> Option<Evidence<'_>> {
-        let witness_state = self
-            .witness_reports
-            .get(&member.node)
-            .filter(|it| it.identity.boot == member.boot);
-        let witness_state = witness_state.filter(|_| !self.excluded.contains(&member.node));
-        let gone = self.gone_since.get(&(set.generation, member.node.clone()));
-        let last_heartbeat = witness_state.map(|it| it.last_heartbeat);
-        let gone = gone.filter(|_| last_heartbeat.is_none_or(|at| now > at + RESPONSE_TIMEOUT));
-        gone.map(|since| Evidence::Gone(last_heartbeat.unwrap_or(*since).max(*since)))
-            .or(witness_state.map(Evidence::Agent))
+        let key = (set.generation, member.node.clone());
+        let gone_since = self.gone_since.get(&key).copied();
+        let Some(state) = self.witness_reports.get(&member.node) else {
+            return gone_since.map(Evidence::Gone);
+        };
+
+        // Another boot knows nothing of the member's vouches, and an excluded agent may lie.
+        if state.identity.boot != member.boot || self.excluded.contains(&member.node) {
+            return gone_since.map(Evidence::Gone);
+        }
+
+        // An agent that still reports overrides an operator's mark that its Node is gone. An open
+        // stream alone does not.
+        if let Some(since) = gone_since
+            && now > state.last_heartbeat + RESPONSE_TIMEOUT
+        {
+            return Some(Evidence::Gone(since.max(state.last_heartbeat)));
+        }
+        Some(Evidence::Agent(state))
     }
 
     /// When the last lease ends that a set has vouched for. `None` while a majority of it may vouch
     /// again.
     fn last_lease_end(&self, set: &WitnessSet, now: Instant) -> Option<Instant> {
-        let last_vouches =
-            set.members
-                .iter()
-                .filter_map(|member| match self.find_evidence(set, member, now)? {
-                    Evidence::Agent(it) => {
-                        let has_left = it.report.generation > set.generation;
-                        has_left.then_some(it.generation_since.min(it.quiet_since))
-                    }
-                    Evidence::Gone(since) => (now >= since + longest_lease(set)).then_some(since),
-                });
-        let mut ends: Vec<_> = last_vouches.map(|at| at + longest_lease(set)).collect();
+        // A set without members has vouched for nothing.
+        let Some(last_of_quorum) = blocking_quorum(set).checked_sub(1) else {
+            return Some(now);
+        };
+
+        let lease = longest_lease(set);
+        let mut ends = Vec::new();
+        for member in &set.members {
+            match self.find_evidence(set, member, now) {
+                // A witness that knows a newer set never vouches in this one again.
+                Some(Evidence::Agent(state)) if state.report.generation > set.generation => {
+                    ends.push(state.generation_since.min(state.quiet_since) + lease);
+                }
+                Some(Evidence::Gone(since)) if now >= since + lease => ends.push(since + lease),
+                _ => {}
+            }
+        }
+
+        // Each lease needed a vouch from the blocking quorum that has stopped first.
         ends.sort_unstable();
-        blocking_quorum(set)
-            .checked_sub(1)
-            .map_or(Some(now), |last| ends.get(last).copied())
+        ends.get(last_of_quorum).copied()
     }
 
     pub fn has_stopping_member(&self, agents: &BTreeMap<Name, Agent>) -> bool {
@@ -422,22 +468,53 @@ impl WitnessSets {
         blank: &WitnessSet,
         now: Instant,
     ) -> Option<Witnesses> {
-        let is_urgent = self.has_stopping_member(agents);
-        if self.proposed.is_some()
-            || self.has_unconfirmed_set
-            || (now < self.changed_at + CHANGE_INTERVAL_MIN && !is_urgent)
-        {
+        if self.proposed.is_some() {
             return None;
         }
+        // Once this cluster has written the row, the next leader cannot detect the restore.
+        if self.has_unconfirmed_set {
+            return None;
+        }
+        // The shutdown of a member waits for a set without it.
+        let is_urgent = self.has_stopping_member(agents);
+        if now < self.changed_at + CHANGE_INTERVAL_MIN && !is_urgent {
+            return None;
+        }
+
         // A new set would postpone the clearing of a lease by a roll call.
         let may_add = self.roll_call_needed_for.is_none() || is_urgent;
+        // This cluster's first row must end with a set of its own: a reported one has no key.
         if !may_add && !self.are_own {
             return None;
         }
-        let (current, earlier) = self
-            .sets
-            .split_last()
-            .map_or((None, &[][..]), |(last, rest)| (Some(last), rest));
+
+        let mut sets = self.retire_sets(now);
+        if may_add && sets.len() < Witnesses::SETS_MAX {
+            sets.extend(self.next_set(agents, placements, isolated, blank, now));
+        }
+        if sets == self.sets {
+            return None;
+        }
+
+        debug!(
+            previous = ?list_generations(&self.sets),
+            next = ?list_generations(&sets),
+            is_urgent,
+            "changing the witness sets"
+        );
+        self.proposed = Some(sets.clone());
+        Some(Witnesses {
+            cluster: self.cluster,
+            sets,
+        })
+    }
+
+    /// Returns the sets that are not retired, and records when the leases of the others end.
+    fn retire_sets(&mut self, now: Instant) -> Vec<WitnessSet> {
+        let Some((current, earlier)) = self.sets.split_last() else {
+            return Vec::new();
+        };
+
         // A retired set leaves the ledger at once, because its members may not be there to answer
         // the next leader. That one waits for a whole lease anyway.
         let mut sets = Vec::new();
@@ -447,25 +524,20 @@ impl WitnessSets {
                 None => sets.push(set.clone()),
             }
         }
-        sets.extend(current.cloned());
-        if may_add && sets.len() < Witnesses::SETS_MAX {
-            sets.extend(self.next_set(agents, placements, isolated, blank, now));
-        }
-        self.proposed = Some(sets).filter(|sets| *sets != self.sets);
-        Some(Witnesses {
-            cluster: self.cluster,
-            sets: self.proposed.clone()?,
-        })
+        sets.push(current.clone());
+        sets
     }
 
     pub fn commit_proposal(&mut self, now: Instant) {
-        if let Some(sets) = self.proposed.take() {
-            self.sets = sets;
-            self.are_own = true;
-            self.changed_at = now;
-            self.witness_reports
-                .values_mut()
-                .for_each(|it| it.has_config = false);
+        let Some(sets) = self.proposed.take() else {
+            return;
+        };
+
+        self.sets = sets;
+        self.are_own = true;
+        self.changed_at = now;
+        for state in self.witness_reports.values_mut() {
+            state.has_config = false;
         }
     }
 
@@ -480,54 +552,70 @@ impl WitnessSets {
     }
 
     fn needs_poll(&self, node: &Name, now: Instant) -> bool {
-        self.roll_call_needed_for
-            .zip(self.witness_reports.get(node))
-            .is_some_and(|(needed, it)| {
-                let is_stale = it
-                    .answered_roll_call
-                    .is_none_or(|at| at < needed || now >= at + ROLL_CALL_INTERVAL_MIN);
-                let is_member = || self.members().any(|it| it == node);
-                it.is_open && it.pending_roll_call.is_none() && is_stale && is_member()
-            })
+        let Some(needed_for) = self.roll_call_needed_for else {
+            return false;
+        };
+        let Some(state) = self.witness_reports.get(node) else {
+            return false;
+        };
+        if !state.is_open || state.pending_roll_call.is_some() {
+            return false;
+        }
+
+        // An answer that has not cleared the moment may do so later, when the vouches have stopped.
+        let is_stale = state
+            .answered_roll_call
+            .is_none_or(|sent| sent < needed_for || now >= sent + ROLL_CALL_INTERVAL_MIN);
+        is_stale && self.members().any(|member| member == node)
     }
 
     pub fn has_unsent(&self, node: &Name, now: Instant) -> bool {
-        let lacks_config = |it: &WitnessState| it.is_open && !it.has_config;
+        let lacks_config = |state: &WitnessState| state.is_open && !state.has_config;
         (self.are_own && self.witness_reports.get(node).is_some_and(lacks_config))
             || self.needs_poll(node, now)
     }
 
     /// Adds the unsent witness configuration and any roll call to an order.
     pub fn fill_order(&mut self, node: &Name, order: &mut v1::NodeOrder, now: Instant) {
-        let is_to_call = self.needs_poll(node, now);
-        order.report_now |= is_to_call;
+        let needs_poll = self.needs_poll(node, now);
         let is_retiring = self.sets.len() > 1 && self.depends_on(node);
-        let Some(it) = self.witness_reports.get_mut(node).filter(|it| it.is_open) else {
+        let state = self.witness_reports.get_mut(node);
+        let Some(state) = state.filter(|state| state.is_open) else {
             return;
         };
-        it.pending_roll_call = it
-            .pending_roll_call
-            .or(is_to_call.then_some((order.number, now)));
-        if let Some(current) = self.sets.last().filter(|_| self.are_own)
-            && !std::mem::replace(&mut it.has_config, true)
-        {
-            // Its report of the new generation retires the earlier sets.
-            order.report_now |= is_retiring;
-            let key_of = |member: &Witness| derive_key(&current.key, &member.node);
-            let own = current
+
+        if needs_poll {
+            debug!(%node, order = order.number, "sending a roll call to a witness");
+            order.report_now = true;
+            state.pending_roll_call = Some((order.number, now));
+        }
+
+        // The agents keep an earlier cluster's sets until this one has recorded its own.
+        if !self.are_own || state.has_config {
+            return;
+        }
+        let Some(current) = self.sets.last() else {
+            return;
+        };
+        state.has_config = true;
+
+        // Its report of the new generation retires the earlier sets.
+        order.report_now |= is_retiring;
+
+        let key_of = |member: &Witness| derive_key(&current.key, &member.node);
+        let own = current
+            .members
+            .iter()
+            .find(|member| member.node == *node && member.boot == state.identity.boot);
+        order.witnesses = Some(v1::WitnessConfig {
+            sets: self.sets.iter().map(to_message).collect(),
+            keys: current
                 .members
                 .iter()
-                .find(|member| member.node == *node && member.boot == it.identity.boot);
-            order.witnesses = Some(v1::WitnessConfig {
-                sets: self.sets.iter().map(to_message).collect(),
-                keys: current
-                    .members
-                    .iter()
-                    .map(|it| (it.node.to_string(), derive_key(&key_of(it), node)))
-                    .collect(),
-                own_key: own.map_or_default(key_of),
-            });
-        }
+                .map(|member| (member.node.to_string(), derive_key(&key_of(member), node)))
+                .collect(),
+            own_key: own.map_or_default(key_of),
+        });
     }
 
     /// The reason why no lease can be cleared, with the remedy. `None` if a blocking quorum of each
@@ -538,29 +626,27 @@ impl WitnessSets {
             let failing: Vec<_> = set
                 .members
                 .iter()
-                .filter(|it| !self.is_responsive(set, it, now))
+                .filter(|member| !self.is_responsive(set, member, now))
                 .collect();
             if set.members.len() - failing.len() < blocking_quorum(set) {
-                unresponsive.extend(failing.into_iter().map(|it| &*it.node));
-            } else if self.has_unconfirmed_set && now > self.earliest_confirmation + VOUCHING_MAX {
-                // Enough members answer, but the set has a long lease, which only one Node claims.
-                let reporters = self
-                    .reporters
-                    .get(&set.generation)
-                    .filter(|all| all.len() == 1);
-                let is_long = now < self.earliest_confirmation + longest_lease(set);
-                unresponsive.extend(
-                    reporters
-                        .into_iter()
-                        .flatten()
-                        .filter(|_| is_long)
-                        .map(Name::as_str),
-                );
+                unresponsive.extend(failing.into_iter().map(|member| &*member.node));
+                continue;
+            }
+
+            // Enough members answer, but the set has a long lease, which only one Node claims.
+            if self.has_unconfirmed_set
+                && now > self.earliest_confirmation + VOUCHING_MAX
+                && now < self.earliest_confirmation + longest_lease(set)
+                && let Some(reporters) = self.reporters.get(&set.generation)
+                && reporters.len() == 1
+            {
+                unresponsive.extend(reporters.iter().map(Name::as_str));
             }
         }
-        let nodes = Some(Vec::from_iter(unresponsive))
-            .filter(|it| !it.is_empty())?
-            .join(", ");
+        if unresponsive.is_empty() {
+            return None;
+        }
+        let nodes = Vec::from_iter(unresponsive).join(", ");
 
         // Nodes rarely fail all at once, and a fence of a running Node lets two Nodes use one IP.
         if !self.is_any_agent_reporting(now) {
@@ -589,13 +675,13 @@ impl WitnessSets {
         match self.find_evidence(set, member, now) {
             None => false,
             Some(Evidence::Gone(_)) => true,
-            Some(Evidence::Agent(it)) => {
-                it.is_open
-                    && now < it.last_heartbeat + longest_lease(set)
-                    && now < it.last_quiet + longest_lease(set) + VOUCHING_MAX
-                    && it
-                        .pending_roll_call
-                        .is_none_or(|(_, at)| now <= at + RESPONSE_TIMEOUT)
+            Some(Evidence::Agent(state)) => {
+                let is_reporting = state.is_open && now < state.last_heartbeat + longest_lease(set);
+                let keeps_vouching = now >= state.last_quiet + longest_lease(set) + VOUCHING_MAX;
+                let has_missed_roll_call = state
+                    .pending_roll_call
+                    .is_some_and(|(_, sent)| now > sent + RESPONSE_TIMEOUT);
+                is_reporting && !keeps_vouching && !has_missed_roll_call
             }
         }
     }
@@ -614,4 +700,9 @@ fn blocking_quorum(set: &WitnessSet) -> usize {
 
 fn longest_lease(set: &WitnessSet) -> Duration {
     with_margin(Duration::from_millis(set.lease))
+}
+
+/// For the log, which must not have the sets' keys.
+fn list_generations(sets: &[WitnessSet]) -> Vec<u64> {
+    sets.iter().map(|set| set.generation).collect()
 }
