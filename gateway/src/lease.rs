@@ -263,22 +263,22 @@ impl Agent {
     /// Requests a heartbeat from an idle agent, to arrive within one lease. Returns whether the
     /// agent was idle.
     pub fn request_heartbeat(&mut self, lease: Duration, now: Instant) -> bool {
-        let is_idle = self.activity == Activity::Idle;
-        if is_idle {
-            self.activity = Activity::HeartbeatRequested;
-            self.lost_at = self.lost_at.min(now + with_margin(lease));
-            self.stream
-                .iter_mut()
-                .for_each(|stream| stream.needs_heartbeat = true);
+        if self.activity != Activity::Idle {
+            return false;
         }
-        is_idle
+
+        // An idle agent's last lease is a regular one, so it ends before the new deadline.
+        self.activity = Activity::HeartbeatRequested;
+        self.lost_at = self.lost_at.min(now + with_margin(lease));
+        self.request_report();
+        true
     }
 
     /// Requests a heartbeat without changing any deadline.
     pub fn request_report(&mut self) {
-        self.stream
-            .iter_mut()
-            .for_each(|stream| stream.needs_heartbeat = true);
+        if let Some(stream) = &mut self.stream {
+            stream.needs_heartbeat = true;
+        }
     }
 
     /// Marks the agent idle once every lease from before this term has ended. It holds no IP, but
@@ -315,32 +315,39 @@ impl Agent {
     /// Whether the Node may be assigned a new IP, which requires that every later leader waits for
     /// its report.
     pub fn accepts_new_ips(&self) -> bool {
+        // An assignment could not be added to what it may hold.
+        if self.may_hold.is_none() {
+            return false;
+        }
+        // Its next session may list its IPs, and would lack the new one.
+        if self.stream.as_ref().is_some_and(|stream| stream.will_stop) {
+            return false;
+        }
+
+        // A later leader may find any of the three, and only an active one may hold any IP.
         let is_active = |session: &Option<Session>| {
             session
                 .as_ref()
                 .is_some_and(|session| session.state == SessionState::Active)
         };
-        self.may_hold.is_some()
-            && self.stream.as_ref().is_none_or(|stream| !stream.will_stop)
-            && [&self.desired, &self.recorded, &self.proposed]
-                .into_iter()
-                .all(is_active)
+        is_active(&self.desired) && is_active(&self.recorded) && is_active(&self.proposed)
     }
 
     /// Whether this or a previous leader has sent it this placement. If so, no other Node has
     /// received it since.
     pub fn was_assigned(&self, address: IpAddr, epoch: u64) -> bool {
-        self.assignments
-            .get(&address)
-            .is_some_and(|assignment| assignment.epoch == epoch)
-            || (self
-                .carried
-                .get(&address)
-                .is_some_and(|hosted| hosted.epoch == epoch)
-                && self
-                    .may_hold
-                    .as_ref()
-                    .is_some_and(|held| held.contains(&address)))
+        if let Some(assignment) = self.assignments.get(&address)
+            && assignment.epoch == epoch
+        {
+            return true;
+        }
+
+        // Every move changes the epoch, so the report shows a previous leader's assignment. It does
+        // not count once this leader has stopped waiting for the Node to release the IP.
+        let reported = self.carried.get(&address);
+        let held = self.may_hold.as_ref();
+        reported.is_some_and(|hosted| hosted.epoch == epoch)
+            && held.is_some_and(|held| held.contains(&address))
     }
 
     /// Its report of an IP, if no valid lease backs that and this leader has not assigned the IP. Such
@@ -427,9 +434,12 @@ impl Agent {
         stream.record_earlier_epochs(extension);
         self.error = report.trouble;
         self.ignores_floating_ips = report.floating_digest.is_none();
+
+        // The agent has armed no lease, so its deadline must not move.
         if report.lease == 0 {
             return false;
         }
+
         let boot = stream.identity.boot.clone();
         let is_current = report.obeyed >= stream.last_assignment_order;
 
@@ -548,7 +558,11 @@ impl Agent {
 
         // A stopping agent activates its restart lease on the shutdown ack.
         stream.pending_lease = Some((key, stream.lease));
-        stream.stopping_since = is_stopping.then_some(stream.stopping_since.unwrap_or(now));
+        if is_stopping {
+            stream.stopping_since.get_or_insert(now);
+        } else {
+            stream.stopping_since = None;
+        }
     }
 
     /// Whether the long lease is that of the present session's boot.
@@ -575,7 +589,11 @@ impl Agent {
         obeyed: u64,
         now: Instant,
     ) -> bool {
-        let Some(stream) = self.stream.as_ref().filter(|_| self.owns_long_lease()) else {
+        // One boot's report says nothing about the timers of another.
+        if !self.owns_long_lease() {
+            return false;
+        }
+        let Some(stream) = &self.stream else {
             return false;
         };
         let is_restarting = matches!(self.state(), Some(SessionState::Restarting { .. }));
@@ -594,6 +612,7 @@ impl Agent {
             has_changed |= self.long_lease.confirm_release(&self.assignments);
         }
 
+        // A grant that the fence enforces has revoked the restart lease.
         if is_restarting && extension.has_long_restart_lease {
             has_changed |= self.long_lease.begin_restart(now);
         } else if is_enforced && stream.stopping_since.is_none() {
@@ -654,15 +673,17 @@ impl Agent {
 
     /// The deadline for renewing the regular lease without another check. It is before `lost_at`.
     pub fn renewable_until(&self, lease: Duration, now: Instant) -> Option<Instant> {
-        let is_renewable = self.is_awake()
-            && self.is_covered_by_ledger(self.stream.as_ref()?.lease)
-            && !is_release_overdue(
-                &self.unreleased,
-                |address| is_released(&self.carried, address),
-                lease,
-                now,
-            );
-        if !is_renewable {
+        // The deadline of an idle agent does not follow from its last heartbeat.
+        if !self.is_awake() {
+            return None;
+        }
+        // A later leader would not wait for the lease.
+        if !self.is_covered_by_ledger(self.stream.as_ref()?.lease) {
+            return None;
+        }
+        // Only the end of its lease takes an IP from a Node that does not release it.
+        let is_closed = |address: &IpAddr| is_released(&self.carried, address);
+        if is_release_overdue(&self.unreleased, is_closed, lease, now) {
             return None;
         }
 
@@ -690,6 +711,7 @@ impl Agent {
         self.inherited = leased
             .map(|(address, hosted)| (*address, hosted.epoch))
             .collect();
+
         // A static IP needs no lease, and its epoch never changes.
         let statics = self
             .carried
@@ -712,10 +734,8 @@ impl Agent {
             .retain(|address, _| assignments.contains_key(address));
         for (address, assignment) in &mut assignments {
             // A move that comes back before the Node has released the IP interrupts nothing.
-            if let Some(before) = self
-                .assignments
-                .get(address)
-                .filter(|before| is_continued_by(before, assignment))
+            if let Some(before) = self.assignments.get(address)
+                && is_continued_by(before, assignment)
             {
                 self.inherited.insert(*address, before.epoch);
             }
@@ -733,9 +753,9 @@ impl Agent {
         }
 
         // A Node may hold an IP from the moment of its assignment, before any report shows it.
-        self.may_hold
-            .iter_mut()
-            .for_each(|held| held.extend(assignments.keys()));
+        if let Some(held) = &mut self.may_hold {
+            held.extend(assignments.keys());
+        }
         self.unreleased
             .retain(|address, _| !assignments.contains_key(address));
         self.assignments = assignments;
@@ -747,9 +767,9 @@ impl Agent {
         self.lost_at += self
             .last_heartbeat
             .map_or(stall, |last_heartbeat| stall.min(now - last_heartbeat));
-        self.unreleased
-            .values_mut()
-            .for_each(|since| *since += stall.min(now - *since));
+        for since in self.unreleased.values_mut() {
+            *since += stall.min(now - *since);
+        }
     }
 
     /// The next order, or `None` if it would be empty. `has_more` means that the caller will add to
@@ -760,12 +780,13 @@ impl Agent {
         is_witness: bool,
         now: Instant,
     ) -> Option<v1::NodeOrder> {
-        let is_covered = self
-            .stream
-            .as_ref()?
+        // A Node without a session gets no order before it reports.
+        let (Some(stream), Some(_)) = (&self.stream, &self.desired) else {
+            return None;
+        };
+        let is_covered = stream
             .pending_lease
             .is_some_and(|(_, length)| self.is_covered_by_ledger(length));
-        self.desired.as_ref()?;
         let may_stop = self.may_stop(is_witness, now);
 
         // An agent takes `farewell` as the grant of a restart lease for all IPs that it has.
@@ -790,13 +811,14 @@ impl Agent {
 
         stream.may_stop_without_restart_lease = may_stop && !has_farewell;
         stream.last_order += 1;
-        let assignments = std::mem::take(&mut stream.has_new_assignments).then(|| {
+        let mut assignments = None;
+        if std::mem::take(&mut stream.has_new_assignments) {
             stream.last_assignment_order = stream.last_order;
-            v1::Assignments {
+            assignments = Some(v1::Assignments {
                 items: self.assignments.values().cloned().collect(),
                 awaited_hand_overs: self.departures.clone(),
-            }
-        });
+            });
+        }
 
         Some(v1::NodeOrder {
             number: stream.last_order,
@@ -815,22 +837,26 @@ impl Agent {
         lease: Duration,
         now: Instant,
     ) {
-        let goes_on = self
-            .stream
-            .as_ref()
-            .is_some_and(|stream| stream.stopping_since.is_none());
-        let has_usual_lease = self
-            .desired
-            .as_ref()
-            .is_some_and(|session| session.lease == to_millis(lease));
-        if order.lease != 0 && goes_on && has_usual_lease && self.holds_nothing() {
-            order.idle_ms = IDLE_HEARTBEAT_INTERVAL
-                .as_millis()
-                .try_into()
-                .unwrap_or(u32::MAX);
-            self.activity = Activity::Idle;
-            self.lost_at = now + IDLE_HEARTBEAT_INTERVAL * 2 + with_margin(lease);
+        // An IP needs a lease without gaps.
+        if order.lease == 0 || !self.holds_nothing() {
+            return;
         }
+        // A stopping agent needs its next heartbeat for the shutdown ack.
+        if !self.has_stream() || self.is_stopping() {
+            return;
+        }
+        // A request for a heartbeat shortens the deadline, which would not cover a longer lease.
+        let session = self.desired.as_ref();
+        if session.is_none_or(|session| session.lease != to_millis(lease)) {
+            return;
+        }
+
+        order.idle_ms = IDLE_HEARTBEAT_INTERVAL
+            .as_millis()
+            .try_into()
+            .unwrap_or(u32::MAX);
+        self.activity = Activity::Idle;
+        self.lost_at = now + IDLE_HEARTBEAT_INTERVAL * 2 + with_margin(lease);
     }
 
     /// An order without lease and assignments.

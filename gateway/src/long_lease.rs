@@ -45,7 +45,13 @@ impl LongLease {
     /// `renewed`.
     pub fn from_record(record: &Session, renewed: Instant) -> LongLease {
         let length = Duration::from_millis(record.lease);
-        let held = list_recorded(Some(record)).iter();
+        let held = list_recorded(record).iter();
+
+        // Only a restart lease is longer than the constant.
+        let mut restart_end = None;
+        if length > LONG_LEASE {
+            restart_end = Some(renewed + with_margin(length));
+        }
 
         LongLease {
             recorded: Some(record.clone()),
@@ -54,14 +60,18 @@ impl LongLease {
             held: held
                 .map(|address| (*address, Expiry::AfterSession))
                 .collect(),
-            restart_end: (length > LONG_LEASE).then(|| renewed + with_margin(length)),
+            restart_end,
             ..LongLease::default()
         }
     }
 
     /// The record that the ledger should have.
     pub fn build_record(&self) -> Option<Session> {
-        (!self.held.is_empty()).then(|| Session {
+        if self.held.is_empty() {
+            return None;
+        }
+
+        Some(Session {
             boot: self.boot.clone(),
             lease: to_millis(self.length()),
             state: SessionState::Restarting {
@@ -85,7 +95,11 @@ impl LongLease {
     }
 
     pub fn length(&self) -> Duration {
-        self.restart_end.map_or(LONG_LEASE, |_| LONG_RESTART_LEASE)
+        if self.restart_end.is_some() {
+            LONG_RESTART_LEASE
+        } else {
+            LONG_LEASE
+        }
     }
 
     pub fn holds(&self, address: IpAddr) -> bool {
@@ -151,16 +165,22 @@ impl LongLease {
     pub fn update_permitted(&mut self, assignments: &BTreeMap<IpAddr, v1::Assignment>) -> bool {
         let mut permitted = BTreeSet::new();
         for &address in &self.requested {
+            // Any other IP must fail over when the normal lease ends.
+            if !is_floating(assignments, address) {
+                continue;
+            }
             // The ledger would reject a longer record.
-            let fits = self.held.len() < Session::HOLDS_MAX - 1 || self.holds(address);
-            if !fits || !is_floating(assignments, address) {
+            if self.held.len() >= Session::HOLDS_MAX - 1 && !self.holds(address) {
                 continue;
             }
             self.held.insert(address, Expiry::AfterSession);
 
+            // The next leader may find either record, and waits only for the IPs in it.
             let is_covered = [&self.recorded, &self.proposed].into_iter().all(|record| {
-                let own = record.as_ref().filter(|record| record.boot == self.boot);
-                list_recorded(own).binary_search(&address).is_ok()
+                record.as_ref().is_some_and(|record| {
+                    record.boot == self.boot
+                        && list_recorded(record).binary_search(&address).is_ok()
+                })
             });
             if is_covered {
                 permitted.insert(address);
@@ -209,9 +229,9 @@ pub fn is_floating(assignments: &BTreeMap<IpAddr, v1::Assignment>, address: IpAd
 }
 
 /// The IPs of a record, in ascending order.
-fn list_recorded(record: Option<&Session>) -> &[IpAddr] {
-    match record.map(|record| &record.state) {
-        Some(SessionState::Restarting { holds }) => holds,
+fn list_recorded(record: &Session) -> &[IpAddr] {
+    match &record.state {
+        SessionState::Restarting { holds } => holds,
         _ => &[],
     }
 }

@@ -50,30 +50,35 @@ impl Agent {
         now: Instant,
     ) -> Option<Duration> {
         let is_free = !self.is_leased() || (has_unconfirmed_set && self.is_unconfirmed());
-        let session = self.desired.as_ref().map(|session| &session.boot);
-        let rival = session.filter(|boot| !is_free && **boot != identity.boot);
-
-        // A boot that still reports has not ended, whatever a clone of its machine claims.
-        let is_reporting = self.last_heartbeat.is_some_and(|at| now < at + lease / 3);
-        if rival.is_some_and(|rival| is_reporting || !is_reboot(rival, &identity.boot)) {
-            return None;
+        let mut needs_reboot_proof = false;
+        if !is_free
+            && let Some(session) = &self.desired
+            && session.boot != identity.boot
+        {
+            // Nothing that another machine reports can end this one's lease.
+            if !is_reboot(&session.boot, &identity.boot) {
+                return None;
+            }
+            // A boot that still reports has not ended, whatever a clone of its machine claims.
+            if self.last_heartbeat.is_some_and(|at| now < at + lease / 3) {
+                return None;
+            }
+            needs_reboot_proof = true;
         }
 
         // A stream that has waited for this replica to lead may be from an earlier boot. A running
         // agent opens another.
-        let needs_reboot_proof = rival.is_some();
         if !is_fresh && (needs_reboot_proof || self.has_long_lease_before(&identity.boot)) {
             return None;
         }
 
         // A longer lease needs an entry, for which a full disk may have no room.
-        let recorded = self
-            .recorded
-            .as_ref()
-            .filter(|session| session.boot == identity.boot);
-        let lease = recorded.map_or(lease, |session| {
-            lease.min(Duration::from_millis(session.lease))
-        });
+        let lease = match &self.recorded {
+            Some(session) if session.boot == identity.boot => {
+                lease.min(Duration::from_millis(session.lease))
+            }
+            _ => lease,
+        };
 
         self.stream = Some(Stream {
             identity,
@@ -95,6 +100,8 @@ impl Agent {
         let Some(stream) = &mut self.stream else {
             return true;
         };
+
+        // A boot ID is only a file, which may have been wiped while the kernel kept its timers.
         if !report.carried.is_empty() {
             return !stream.needs_reboot_proof;
         }

@@ -64,22 +64,26 @@ impl Agent {
         may_hold: &BTreeSet<IpAddr>,
         options: &GatewayOptions,
     ) -> (SessionState, Duration) {
-        let has_error = !self.error.is_empty();
-
-        // The ledger must be able to list the IPs.
-        let may_restart = !has_error
-            && may_hold.len() <= Session::HOLDS_MAX
-            && self.is_ready_to_restart(may_hold);
-        match last_lease {
-            Some(last) if may_restart && last <= options.restart_lease => (
-                SessionState::Restarting {
-                    holds: may_hold.iter().copied().collect(),
-                },
-                last.max(options.lease),
-            ),
-            None if !has_error => (SessionState::Active, options.lease),
-            _ => (SessionState::Withdrawn, options.lease),
+        // A Node that cannot host its IPs gives them up, also for a restart.
+        if !self.error.is_empty() {
+            return (SessionState::Withdrawn, options.lease);
         }
+        let Some(last_lease) = last_lease else {
+            return (SessionState::Active, options.lease);
+        };
+
+        // The ledger must be able to list the IPs, and the operator limits how long they stay.
+        let is_within_limits =
+            may_hold.len() <= Session::HOLDS_MAX && last_lease <= options.restart_lease;
+        if !is_within_limits || !self.is_ready_to_restart(may_hold) {
+            return (SessionState::Withdrawn, options.lease);
+        }
+
+        let holds = may_hold.iter().copied().collect();
+        (
+            SessionState::Restarting { holds },
+            last_lease.max(options.lease),
+        )
     }
 
     fn is_ready_to_restart(&self, may_hold: &BTreeSet<IpAddr>) -> bool {
@@ -115,6 +119,12 @@ impl Agent {
             return false;
         };
 
+        // A witness waits for a set without it, so that no later leader depends on a stopped agent.
+        if is_witness && now < since + WITNESS_HANDOVER_TIMEOUT {
+            return false;
+        }
+
+        // Once the agent is gone, an IP that it has not released waits for the end of its lease.
         let is_done = match (&wanted.state, self.stop) {
             (SessionState::Withdrawn, Some(StopPlan::KeepFloatingIps)) => {
                 self.are_kept_floating_ips(held)
@@ -122,16 +132,17 @@ impl Agent {
             (SessionState::Withdrawn, _) => held.is_empty(),
             _ => held.len() == self.assignments.len(),
         };
+        if !is_done {
+            return false;
+        }
 
         // Without a reported release, the next Node would wait for the long lease.
-        let is_released =
-            !held.is_empty() || *self.long_lease.boot() != wanted.boot || self.long_lease.is_over();
+        if held.is_empty() && *self.long_lease.boot() == wanted.boot && !self.long_lease.is_over() {
+            return false;
+        }
 
-        // A witness waits for a set without it, so that no later leader depends on a stopped agent.
-        (!is_witness || now >= since + WITNESS_HANDOVER_TIMEOUT)
-            && is_done
-            && is_released
-            && self.recorded == self.desired
+        // The ack may grant a restart lease, for which every later leader must wait.
+        self.recorded == self.desired
             && self.proposed == self.desired
             && self.long_lease.is_recorded()
     }
