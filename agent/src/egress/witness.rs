@@ -14,6 +14,7 @@ use holdfast_api::v1::peer_message::Kind;
 use holdfast_api::v1::{PeerMessage, WitnessConfig, WitnessSet};
 use prost::Message;
 use ring::hmac;
+use tracing::debug;
 
 use crate::files;
 
@@ -70,22 +71,29 @@ impl Witness {
         Witness::new(
             node,
             config,
-            Box::new(move |it| {
-                files::write_atomically(&file, &it.encode_to_vec(), 0o600).map(drop)
+            Box::new(move |config| {
+                files::write_atomically(&file, &config.encode_to_vec(), 0o600).map(drop)
             }),
         )
     }
 
     pub fn configure(&mut self, config: WitnessConfig) -> io::Result<()> {
-        if config
-            .sets
-            .last()
-            .is_some_and(|set| set.generation >= self.generation())
-        {
-            (self.save)(&config)?;
-            self.config = config;
-            self.ballot = None;
+        let Some(generation) = config.sets.last().map(|set| set.generation) else {
+            return Ok(());
+        };
+
+        // A leader retires a set on the promise that its members never vouch in it again.
+        let current = self.generation();
+        if generation < current {
+            debug!(generation, current, "ignoring an earlier witness set");
+            return Ok(());
         }
+
+        // The promise also binds the next agent, so the set is saved before it is reported.
+        (self.save)(&config)?;
+        debug!(generation, previous = current, "saved the witness sets");
+        self.config = config;
+        self.ballot = None;
         Ok(())
     }
 
@@ -114,10 +122,10 @@ impl Witness {
 
     /// Records a grant of this duration. The leader counts as unreachable after a third of it.
     pub fn record_grant(&mut self, lease: Duration, is_leader_busy: bool, now: Instant) {
-        let since = self
-            .leader_span
-            .filter(|_| self.has_leader(now))
-            .map_or(now, |(since, _)| since);
+        let since = match self.leader_span {
+            Some((since, _)) if self.has_leader(now) => since,
+            _ => now,
+        };
         self.leader_span = Some((since, now + lease / 3));
         self.is_leader_busy = is_leader_busy;
     }
@@ -133,12 +141,29 @@ impl Witness {
         length: Duration,
         nonce: u64,
     ) -> Vec<(String, PeerMessage)> {
-        self.ballot = (Some(length) <= self.max_lease()).then(|| Ballot {
+        // After a vouch, the leader waits only for the set's lease.
+        let max_lease = self.max_lease();
+        if max_lease.is_none_or(|max_lease| length > max_lease) {
+            debug!(
+                ?length,
+                ?max_lease,
+                "asking no witness: no set covers the lease"
+            );
+            self.ballot = None;
+            return Vec::new();
+        }
+
+        debug!(
+            lease,
+            generation = self.generation(),
+            "asking the witnesses to vouch"
+        );
+        self.ballot = Some(Ballot {
             nonce,
             lease,
             vouched: BTreeSet::new(),
         });
-        let keys = self.config.keys.iter().filter(|_| self.ballot.is_some());
+        let keys = self.config.keys.iter();
         keys.map(|(witness, key)| (witness.clone(), self.sign_message(Kind::Ask, nonce, key)))
             .collect()
     }
@@ -149,39 +174,65 @@ impl Witness {
         request: &PeerMessage,
         now: Instant,
     ) -> Option<PeerMessage> {
-        let key = derive_key(
-            Some(&self.config.own_key).filter(|key| !key.is_empty())?,
-            &request.node,
-        );
-        let lease = self.max_lease()?;
-        let goes_on = self
-            .leader_span
-            .is_some_and(|(since, _)| now < since + OUTAGE_GRACE)
-            && self
-                .vouched
-                .get(&request.node)
-                .is_some_and(|at| now < *at + lease);
-        if !has_valid_signature(request, &key)
-            || (self.has_leader(now) && !self.is_leader_busy && !goes_on)
-        {
+        // Only the members of the current set have a key.
+        if self.config.own_key.is_empty() {
             return None;
         }
+        let lease = self.max_lease()?;
+
+        // The request is for another set, or forged. Anyone can send one, so it is not logged.
+        let key = derive_key(&self.config.own_key, &request.node);
+        if !has_valid_signature(request, &key) {
+            return None;
+        }
+
+        // If only the holder is cut off from the leader, its IPs must fail over.
+        let holder = request.node.as_str();
+        if self.has_leader(now) && !self.is_leader_busy && !self.is_in_grace(holder, lease, now) {
+            debug!(holder, "refusing to vouch: this agent has a leader");
+            return None;
+        }
+
+        // The leader learns of each vouch from this count.
+        debug!(
+            holder,
+            is_leader_busy = self.is_leader_busy,
+            "vouching for a lease"
+        );
         self.vouches += 1;
         self.vouched.insert(request.node.clone(), now);
         Some(self.sign_message(Kind::Vouch, request.nonce, &key))
     }
 
+    /// Whether an outage has just ended here, and may go on for a holder that still has its lease.
+    fn is_in_grace(&self, holder: &str, lease: Duration, now: Instant) -> bool {
+        let Some((leader_since, _)) = self.leader_span else {
+            return false;
+        };
+        let last_vouch = self.vouched.get(holder);
+        now < leader_since + OUTAGE_GRACE && last_vouch.is_some_and(|at| now < *at + lease)
+    }
+
     /// Returns the key of the lease once a majority has vouched for it.
     pub fn handle_vouch(&mut self, answer: &PeerMessage) -> Option<u32> {
         let key = self.config.keys.get(&answer.node)?;
-        let ballot = self
-            .ballot
-            .as_mut()
-            .filter(|it| it.nonce == answer.nonce && has_valid_signature(answer, key))?;
+        let ballot = self.ballot.as_mut()?;
+
+        // A vouch for an earlier request may precede the arming of this lease.
+        if ballot.nonce != answer.nonce || !has_valid_signature(answer, key) {
+            return None;
+        }
+
+        // Only a majority is sure to have a member in the leader's blocking quorum.
         ballot.vouched.insert(answer.node.clone());
-        self.ballot
-            .take_if(|it| it.vouched.len() > self.config.keys.len() / 2)
-            .map(|it| it.lease)
+        if ballot.vouched.len() <= self.config.keys.len() / 2 {
+            return None;
+        }
+
+        let lease = ballot.lease;
+        debug!(lease, witnesses = ?ballot.vouched, "a majority has vouched");
+        self.ballot = None;
+        Some(lease)
     }
 
     fn sign_message(&self, kind: Kind, nonce: u64, key: &[u8]) -> PeerMessage {
@@ -276,12 +327,12 @@ fn a_lease_is_renewed_only_by_a_majority_of_leaderless_witnesses_that_have_the_k
         .handle_vouch_request(&earlier["b"], now + lease)
         .expect("its leader is gone");
     assert_eq!(
-        [&vouch, &vouch, &forged, &stale].map(|it| holder.handle_vouch(it)),
+        [&vouch, &vouch, &forged, &stale].map(|answer| holder.handle_vouch(answer)),
         [None; 4]
     );
     assert_eq!(
         b.handle_vouch_request(&asks["b"], now + lease)
-            .and_then(|it| holder.handle_vouch(&it)),
+            .and_then(|answer| holder.handle_vouch(&answer)),
         Some(7)
     );
     assert_eq!(

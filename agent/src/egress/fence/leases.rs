@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, Instant};
 
+use tracing::debug;
+
 use super::rules::{ARMED_LONG, Command, SLOTS, Secret, TABLE};
 use crate::netlink::frames::FrameSocket;
 use crate::netlink::nft;
@@ -84,7 +86,8 @@ impl Leases {
             end: None,
             long_end: None,
         };
-        leases.read_timers().map(|_| leases)
+        leases.read_timers()?;
+        Ok(leases)
     }
 
     /// The approximate expiry of the current lease. Safety never depends on it, only on the
@@ -176,13 +179,21 @@ impl Leases {
     pub fn grant(&mut self, secret: &Secret, command: Command, key: u32) -> io::Result<bool> {
         // A slot that was armed again has another key, because its timer started after the answered
         // heartbeat.
-        let Some((&slot, &arming)) = self.armings.iter().find(|(_, it)| it.key == key) else {
+        let found = self.armings.iter().find(|(_, arming)| arming.key == key);
+        let Some((&slot, &arming)) = found else {
+            debug!(
+                key,
+                "not activating the lease: its arming has been replaced"
+            );
             return Ok(false);
         };
 
         // A late answer must not shorten the lease.
-        let is_later = |other: &Arming| other.length == arming.length && other.at > arming.at;
-        if matches!(self.granted[..], [only] if self.armings.get(&only).is_some_and(is_later)) {
+        if let [granted] = self.granted[..]
+            && let Some(current) = self.armings.get(&granted)
+            && current.length == arming.length
+            && current.at > arming.at
+        {
             return Ok(true);
         }
 
@@ -190,7 +201,11 @@ impl Leases {
         // it.
         self.slots.send_command(secret, command, slot)?;
         self.read_timers()?;
-        Ok(self.granted == [slot])
+        if self.granted != [slot] {
+            debug!(key, slot, granted = ?self.granted, "the kernel has not activated the lease");
+            return Ok(false);
+        }
+        Ok(true)
     }
 
     /// Asks the kernel whether a granted slot has a running normal timer, and a running long one.

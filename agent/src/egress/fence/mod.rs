@@ -19,6 +19,8 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Instant;
 
+use tracing::debug;
+
 #[cfg(test)]
 pub use self::rules::build_grant_table;
 pub use self::rules::{
@@ -74,18 +76,16 @@ impl Fence {
         };
         let open: Epochs = present
             .set_elements("carried")
-            .map(|(address, it)| (address, epoch(it).unwrap_or(0)))
+            .map(|(address, value)| (address, epoch(value).unwrap_or(0)))
             .collect();
 
         // Without its rule, the set lets nothing through.
-        let is_in_effect = present.has_rule("slots", &long_lease_rule());
-        let long = present.set_elements(LONG).filter(|_| is_in_effect);
+        let mut long = BTreeSet::new();
+        if present.has_rule("slots", &long_lease_rule()) {
+            long.extend(present.set_elements(LONG).map(|(address, _)| address));
+        }
 
-        Ok(Fence::inherit(
-            Leases::open()?,
-            open,
-            long.map(|(address, _)| address).collect(),
-        ))
+        Ok(Fence::inherit(Leases::open()?, open, long))
     }
 
     fn inherit(leases: Leases, open: Epochs, long: BTreeSet<IpAddr>) -> Fence {
@@ -130,7 +130,11 @@ impl Fence {
     }
 
     pub fn long_lease_end(&self) -> Option<Instant> {
-        self.leases.long_end().filter(|_| !self.long.is_empty())
+        // The timer always runs, but covers only these IPs.
+        if self.long.is_empty() {
+            return None;
+        }
+        self.leases.long_end()
     }
 
     /// Asks the kernel which IPs have a valid lease now.
@@ -199,7 +203,7 @@ impl Fence {
     pub fn is_committed(&self) -> bool {
         self.written
             .as_ref()
-            .is_some_and(|it| it.serial == self.wanted.serial)
+            .is_some_and(|written| written.serial == self.wanted.serial)
     }
 
     /// Whether every removal so far is committed. Before that, a new lease would cover an address
@@ -211,16 +215,16 @@ impl Fence {
     /// Starts the timer of a lease, and returns its key. It is `None` until the kernel has rules
     /// for these lengths.
     pub fn arm_lease(&mut self, is_for_restart: bool) -> io::Result<Option<u32>> {
-        let written = self
-            .written
-            .as_ref()
-            .filter(|it| Some(it.lengths) == self.wanted.lengths);
         let Some(CommittedFence {
             lengths, secret, ..
-        }) = written
+        }) = &self.written
         else {
             return Ok(None);
         };
+        // The rules set the timer, which could outlast the lease for which this leader waits.
+        if Some(*lengths) != self.wanted.lengths {
+            return Ok(None);
+        }
 
         self.leases
             .arm(secret, lengths.timers(is_for_restart), is_for_restart)
@@ -239,10 +243,16 @@ impl Fence {
     }
 
     fn send_command(&mut self, command: Command, key: u32) -> io::Result<bool> {
-        match &self.written {
-            Some(written) if self.may_grant() => self.leases.grant(&written.secret, command, key),
-            _ => Ok(false),
+        let Some(written) = &self.written else {
+            return Ok(false);
+        };
+        // The lease would cover an IP that the Node has lost.
+        if !self.may_grant() {
+            debug!(key, "not activating the lease: a removal is not committed");
+            return Ok(false);
         }
+
+        self.leases.grant(&written.secret, command, key)
     }
 
     fn mark_dirty(&mut self) {

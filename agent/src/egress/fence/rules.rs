@@ -175,15 +175,16 @@ pub fn build_grant_table(
         Rule::any().discard(),
     ]);
     table.add_chain("commands", None, commands);
-    let granted = SLOTS.map(|it| {
+
+    let granted = SLOTS.map(|slot| {
         Rule::any()
-            .equals(SLOT, it.to_be_bytes())
-            .add_to_set(Constant(it), "granted", None)
+            .equals(SLOT, slot.to_be_bytes())
+            .add_to_set(Constant(slot), "granted", None)
     });
-    let revoked = SLOTS.map(|it| {
+    let revoked = SLOTS.map(|slot| {
         Rule::any()
-            .not_equals(SLOT, it.to_be_bytes())
-            .delete_from_set(Constant(it), "granted")
+            .not_equals(SLOT, slot.to_be_bytes())
+            .delete_from_set(Constant(slot), "granted")
     });
     table.add_chain(
         "grant",

@@ -19,7 +19,7 @@ pub struct DesiredFence {
     /// Counts the changes of the other fields.
     pub serial: u64,
     pub carried: Epochs,
-    /// Those that also pass under the long lease.
+    /// The IPs that also pass under the long lease.
     pub long: BTreeSet<IpAddr>,
     /// Nothing is written until the durations are known.
     pub lengths: Option<LeaseDurations>,
@@ -103,8 +103,10 @@ impl Writer {
             KernelTable::read(&self.netlink, TABLE)?.filter_by_name(rules::is_in_grant_table);
 
         // While its rule was missing, a packet capture could see the secret.
-        let secret = secret.filter(|it| present.has_rule("loopback", &rules::command_rule(it)));
-        let secret = secret.unwrap_or_else(rand::random);
+        let secret = match secret {
+            Some(secret) if present.has_rule("loopback", &rules::command_rule(&secret)) => secret,
+            _ => rand::random(),
+        };
 
         let mut table = rules::build_grant_table(&wanted.carried, &wanted.long, lengths, &secret);
         let lease_rule = rules::lease_rule();

@@ -17,13 +17,14 @@ impl Session {
         let Some(mut report) = self.build_report() else {
             return;
         };
+
+        // The leader counts from the heartbeat's arrival, so the timer must start before that.
         self.failpoints.stop_if_set("arming");
         let armed = self.arm_leases();
         self.failpoints.stop_if_set("armed");
-        if let Some((_, why)) = self
-            .commit_failures
-            .as_ref()
-            .filter(|(count, _)| *count >= COMMIT_FAILURES_MAX)
+
+        if let Some((count, why)) = &self.commit_failures
+            && *count >= COMMIT_FAILURES_MAX
         {
             why.clone_into(&mut report.trouble);
         }
@@ -36,27 +37,25 @@ impl Session {
         }
 
         let mut extension = self.build_extension();
-        if self
-            .stream
-            .as_ref()
-            .is_some_and(|stream| !stream.has_granted)
-        {
-            extension.earlier_epochs = self.earlier_epochs.iter().cloned().collect();
-        }
         if let Some(stream) = &mut self.stream {
+            if !stream.has_granted {
+                extension.earlier_epochs = self.earlier_epochs.iter().cloned().collect();
+            }
+
             let status = &self.plane_status;
             if stream.reported_sandboxes.as_ref() != Some(&status.sandboxes) {
                 stream.reported_sandboxes = Some(status.sandboxes.clone());
                 extension.sandboxes = Some(status.sandboxes.clone());
             }
-            if std::mem::replace(&mut stream.asked, status.questions) != status.questions {
+            if stream.reported_questions != status.questions {
+                stream.reported_questions = status.questions;
                 stream.unanswered = Some(status.questions);
             }
         }
-        if let Some(millis) = report
-            .last_lease_ms
-            .as_mut()
-            .filter(|_| self.has_no_restart_helper)
+
+        // A router would drop the egress IPs' routes, so only the floating IPs ask to stay.
+        if self.has_no_restart_helper
+            && let Some(millis) = &mut report.last_lease_ms
         {
             extension.floating_restart_lease_ms = std::mem::take(millis);
         }
@@ -81,6 +80,8 @@ impl Session {
             obeyed: stream.last_enforced,
             ..plane_status.report.clone()
         };
+
+        // The leader takes a missing IP for released, so the report has all that the fence allows.
         let known: BTreeSet<_> = key_by_address(&report.carried, |hosted| &hosted.address)
             .map(|(address, _)| address)
             .collect();
@@ -97,6 +98,7 @@ impl Session {
             });
         }
 
+        // A lease from before this stream shows that no other Node has been assigned the IP.
         let leased_earlier = if stream.has_granted {
             Leased::NONE
         } else {
@@ -123,6 +125,7 @@ impl Session {
             health.reached = self.probes.reachable();
             health.unreached = self.probes.unreachable();
         }
+
         let mut witness = v1::WitnessReport {
             is_candidate: self.options.uses_witnesses(),
             vouches: self.witness.vouches(),
@@ -140,11 +143,18 @@ impl Session {
                 .cloned();
             report.topology_digests = self.topology.digests();
         }
+
+        // Without a digest, the leader knows that this agent ignores floating IPs.
+        let floating_digest = if self.options.forwards() {
+            Some(self.floating_digest)
+        } else {
+            None
+        };
         Some(v1::NodeReport {
             witness: Some(witness),
             // COMPAT(0.7.0): that leader keeps the IPs of VLANs from an agent without it.
             supports_vlans: true,
-            floating_digest: self.options.forwards().then_some(self.floating_digest),
+            floating_digest,
             ..report
         })
     }

@@ -1,6 +1,6 @@
 //! Requests the long lease for floating IPs, and applies it to those that the leader permits.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, btree_set};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -32,22 +32,26 @@ impl Session {
     /// rules, those are the ones that the previous agent has chosen.
     fn list_requested(&self) -> impl Iterator<Item = IpAddr> {
         let guarded = self.plane_status.guarded_ips.as_ref();
-        let guarded = guarded.unwrap_or(&self.inherited_long_ips).iter();
-        guarded.copied().filter(|_| self.options.has_long_lease)
+        let requested = if self.options.has_long_lease {
+            guarded.unwrap_or(&self.inherited_long_ips).iter()
+        } else {
+            btree_set::Iter::default()
+        };
+        requested.copied()
     }
 
     pub(super) fn build_extension(&self) -> v1::ReportExtension {
-        let durations = self
-            .fence
-            .lease_durations()
-            .filter(|_| self.stopping.is_some());
-
         let mut extension = v1::ReportExtension::default();
         extension.mappings.clone_from(&self.plane_status.mappings);
         extension.faults.clone_from(&self.plane_status.faults);
         extension.long_lease_ips = self.list_requested().map(|ip| ip.to_string()).collect();
-        extension.has_long_restart_lease =
-            durations.is_some_and(|lengths| lengths.long_restart > lengths.restart);
+
+        // The leader must record the longer timer before it acknowledges the shutdown.
+        if self.stopping.is_some()
+            && let Some(durations) = self.fence.lease_durations()
+        {
+            extension.has_long_restart_lease = durations.long_restart > durations.restart;
+        }
         extension
     }
 

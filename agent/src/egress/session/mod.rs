@@ -29,6 +29,7 @@ use holdfast_api::topology::Parts;
 use holdfast_api::v1::{self, PeerMessage};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use tracing::debug;
 
 use self::outbox::{Discarded, Outbox};
 use super::data_plane::Event;
@@ -101,7 +102,7 @@ struct Stream {
     reported_sandboxes: Option<v1::Sandboxes>,
     /// As in [`DataPlaneStatus::questions`], until a grant follows the heartbeat that had them.
     unanswered: Option<u64>,
-    asked: u64,
+    reported_questions: u64,
     has_granted: bool,
     /// A grant that waits for a removal from the fence, and whether it is the shutdown ack.
     grant: Option<(u32, Option<ShutdownAck>)>,
@@ -228,11 +229,9 @@ impl Session {
 
         self.update_long_ips();
         self.grant_lease();
-        self.outputs.extend(
-            self.fence
-                .take_transaction()
-                .map(|desired| Output::Commit(Some(desired))),
-        );
+        if let Some(desired) = self.fence.take_transaction() {
+            self.outputs.push(Output::Commit(Some(desired)));
+        }
         self.update_data_plane(now);
         self.outputs.extend(
             self.outbox
@@ -242,11 +241,10 @@ impl Session {
         );
 
         let has_shutdown_ack = self.has_shutdown_ack && self.fence.is_committed();
-        if has_shutdown_ack
-            || self
-                .stopping
-                .is_some_and(|(since, _)| now >= since + SHUTDOWN_ACK_TIMEOUT)
-        {
+        let has_timed_out = self
+            .stopping
+            .is_some_and(|(since, _)| now >= since + SHUTDOWN_ACK_TIMEOUT);
+        if has_shutdown_ack || has_timed_out {
             self.outputs.push(Output::Exit { has_shutdown_ack });
         } else if std::mem::take(&mut self.is_heartbeat_due) {
             self.send_heartbeat();
@@ -263,11 +261,15 @@ impl Session {
             let earliest = self.next_tick + IDLE_TICK;
             return due.map_or(earliest, |due| due.max(earliest));
         }
-        let lapse = self
-            .fence
-            .lease_end()
-            .filter(|_| self.leased == Leased::All && !self.is_idle());
-        lapse.map_or(self.next_tick, |lapse| lapse.min(self.next_tick))
+
+        // The data plane must learn at once that the lease has expired.
+        if self.leased == Leased::All
+            && !self.is_idle()
+            && let Some(lease_end) = self.fence.lease_end()
+        {
+            return lease_end.min(self.next_tick);
+        }
+        self.next_tick
     }
 
     pub fn fence(&self) -> &Fence {
@@ -288,11 +290,13 @@ impl Session {
         let restart = welcome
             .restart_lease_ms
             .map_or(Duration::MAX, Duration::from_millis);
+        debug!(?lease, "a leader has accepted the stream");
         self.fence
             .set_lease_durations(self.choose_durations(lease, restart));
         self.outputs
             .push(Output::DataPlane(Event::LeaseLength(lease)));
         self.outbox.begin_stream(&welcome);
+
         self.stream_count += 1;
         self.stream = Some(Stream {
             lease,
@@ -305,7 +309,7 @@ impl Session {
             unreported_routes: Some(routes),
             reported_sandboxes: None,
             unanswered: None,
-            asked: 0,
+            reported_questions: 0,
             has_granted: false,
             grant: None,
         });
@@ -318,24 +322,29 @@ impl Session {
             .lease_durations()
             .map(|durations| durations.regular);
         self.next_tick = now + Pace::heartbeat(lease.unwrap_or(Duration::MAX));
+
         if self.commit_failures.is_some() {
             self.outputs.push(Output::Commit(None));
         }
-        if let Some(lease) = lease.filter(|_| !self.witness.has_leader(now)) {
+        if let Some(lease) = lease
+            && !self.witness.has_leader(now)
+        {
             self.renew_without_leader(lease, now);
         }
+
+        // Another replica may have been elected, which only a new stream can find.
         let timeout = if self.is_idle() {
             IDLE_RESPONSE_TIMEOUT
         } else {
             Duration::ZERO
         };
-        if self
-            .stream
-            .take_if(|stream| now > stream.pace.deadline() + timeout)
-            .is_some()
+        if let Some(stream) = &self.stream
+            && now > stream.pace.deadline() + timeout
         {
+            self.stream = None;
             self.outputs.push(Output::StreamTimedOut);
         }
+
         let idle_until = self
             .stream
             .as_ref()

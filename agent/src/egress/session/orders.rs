@@ -7,7 +7,7 @@ use std::time::Instant;
 use holdfast_api::gateway::digest_route;
 use holdfast_api::v1;
 use rand::RngExt;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::{COMMIT_FAILURES_MAX, Output, Session, ShutdownAck};
 use crate::egress::data_plane::Event;
@@ -24,21 +24,25 @@ impl Session {
         let Some(stream) = &mut self.stream else {
             return;
         };
+
         self.failpoints.stop_if_set("answered");
         stream.pace.record_order(&order, now, self.random.random());
         self.topology.join(&mut order);
         if let Some(update) = &order.floating {
             self.floating_digest = update.digest;
         }
+
         stream.received.number = take(&mut order.number);
         let lease = take(&mut order.lease);
         let ack = if take(&mut order.farewell) {
             Some(ShutdownAck::WithRestartLease)
+        } else if extension.may_stop_without_restart_lease {
+            Some(ShutdownAck::WithoutRestartLease)
         } else {
-            extension
-                .may_stop_without_restart_lease
-                .then_some(ShutdownAck::WithoutRestartLease)
+            None
         };
+
+        // The grant is only noted here, because this order's removals must be committed first.
         if lease != 0 {
             stream.grant = Some((lease, ack));
             if let Some(questions) = stream.unanswered.take() {
@@ -47,21 +51,29 @@ impl Session {
             }
             self.witness
                 .record_grant(stream.lease, take(&mut order.is_leader_busy), now);
-            self.idle_until = (take(&mut order.idle_ms) != 0).then(|| stream.pace.deadline());
+            self.idle_until = match take(&mut order.idle_ms) {
+                0 => None,
+                _ => Some(stream.pace.deadline()),
+            };
         }
+
         if let Some(all) = &order.assignments {
             let carried: Epochs = key_by_address(&all.items, |assignment| &assignment.address)
-                .map(|(at, assignment)| (at, assignment.epoch))
+                .map(|(address, assignment)| (address, assignment.epoch))
                 .collect();
+            debug!(
+                order = stream.received.number,
+                ips = carried.len(),
+                "received the assignments"
+            );
             self.fence.set_allowed_ips(carried);
             let permitted = extension.long_lease_ips.iter();
             self.permitted_long_ips = permitted.filter_map(|ip| ip.parse().ok()).collect();
             self.outbox.set_awaited(&all.awaited_hand_overs);
         }
-        if let Some(Err(error)) = order
-            .witnesses
-            .take()
-            .map(|config| self.witness.configure(config))
+
+        if let Some(config) = order.witnesses.take()
+            && let Err(error) = self.witness.configure(config)
         {
             warn!(%error, will_retry = true, "cannot save the new witnesses; the previous ones stay in effect");
         }
@@ -81,6 +93,7 @@ impl Session {
             self.outputs
                 .push(Output::DataPlane(Event::GatewayObserver(is_observer)));
         }
+
         let id = stream.received;
         if order != v1::NodeOrder::default() {
             self.update_route_digests(&order);
@@ -111,7 +124,12 @@ impl Session {
         match written.and_then(|committed| self.fence.handle_commit(committed)) {
             Ok(has_new_rules) => {
                 self.commit_failures = None;
-                self.restart_lease.take_if(|_| has_new_rules);
+
+                // New rules may have removed its timer, so it is armed again.
+                if has_new_rules {
+                    self.restart_lease = None;
+                }
+
                 let has_removed = self.fence.allowed_ips().len() < before;
                 if has_removed {
                     self.failpoints.stop_if_set("fenced");
@@ -144,19 +162,30 @@ impl Session {
         // This leader may not wait for a long lease that only an earlier stream has permitted.
         let may_grant =
             self.fence.may_grant() && (stream.has_granted || !self.fence.has_stale_long_ips());
-        if let Some((regular, ack)) = stream.grant.take_if(|_| may_grant) {
+        if may_grant && let Some((regular, ack)) = stream.grant.take() {
             // The ledger has the restart lease only if the Node keeps its addresses.
-            let last = self.restart_lease.filter(|_| {
-                ack == Some(ShutdownAck::WithRestartLease) && !self.fence.allowed_ips().is_empty()
-            });
-            if matches!(self.fence.grant_lease(last.unwrap_or(regular)), Ok(true)) {
-                self.has_shutdown_ack = ack.is_some();
-                self.outputs.push(Output::Renewed {
-                    is_first_of_stream: !replace(&mut stream.has_granted, true),
-                });
-                self.failpoints.stop_if_set("renewed");
+            let keeps_ips =
+                ack == Some(ShutdownAck::WithRestartLease) && !self.fence.allowed_ips().is_empty();
+            let key = match self.restart_lease {
+                Some(restart) if keeps_ips => restart,
+                _ => regular,
+            };
+
+            match self.fence.grant_lease(key) {
+                Ok(true) => {
+                    self.has_shutdown_ack = ack.is_some();
+                    self.outputs.push(Output::Renewed {
+                        is_first_of_stream: !replace(&mut stream.has_granted, true),
+                    });
+                    self.failpoints.stop_if_set("renewed");
+                }
+                // The next heartbeat arms another.
+                Ok(false) => {}
+                Err(error) => debug!(key, %error, "failed to activate the lease"),
             }
         }
+
+        // From this number, the leader concludes that no earlier lease or removed IP is in effect.
         if stream.has_granted && self.fence.is_committed() {
             stream.last_enforced = stream.received.number;
         }
@@ -168,6 +197,7 @@ impl Session {
             self.outputs
                 .extend(self.orders.drain(..).map(Output::DataPlane));
         }
+
         // The data plane of an idle agent has nothing to withdraw, and is spared two passes for
         // each heartbeat.
         let is_leased = self.is_idle() || self.fence.lease_end().is_some_and(|end| now < end);

@@ -5,27 +5,38 @@ use std::time::{Duration, Instant};
 use holdfast_api::v1::PeerMessage;
 use holdfast_api::v1::peer_message::Kind;
 use rand::RngExt;
+use tracing::debug;
 
 use super::{Output, Session};
 
 impl Session {
-    /// Arms a lease, and then asks the witnesses. An expired lease cannot be extended, and a longer
-    /// one need not be.
+    /// Arms a lease, and then asks the witnesses.
     pub(super) fn renew_without_leader(&mut self, lease: Duration, now: Instant) {
+        // An expired lease cannot be extended, and a longer one need not be.
         let is_running_out = self
             .fence
             .lease_end()
             .is_some_and(|end| now < end && end < now + lease);
-        let asks = self.options.uses_witnesses() && !self.fence.allowed_ips().is_empty();
-        if !is_running_out || self.is_idle() || !(asks || self.options.keeps_without_quorum) {
+        if !is_running_out || self.is_idle() {
             return;
         }
+
+        // Each vouch delays failovers, so a Node without IPs asks for none.
+        let needs_vouches = self.options.uses_witnesses() && !self.fence.allowed_ips().is_empty();
+        if !needs_vouches && !self.options.keeps_without_quorum {
+            return;
+        }
+
+        // The leader counts from each vouch, so the timer must start before that.
         let Ok(Some(key)) = self.fence.arm_lease(false) else {
+            debug!("cannot arm a lease to renew without a leader");
             return;
         };
         if self.options.keeps_without_quorum {
+            debug!(key, "extending the lease without a leader or witnesses");
             return self.extend_lease(key);
         }
+
         for (witness, request) in self
             .witness
             .request_vouches(key, lease, self.random.random())
@@ -35,8 +46,10 @@ impl Session {
     }
 
     fn extend_lease(&mut self, key: u32) {
-        if matches!(self.fence.extend_lease(key), Ok(true)) {
-            self.outputs.push(Output::Extended);
+        match self.fence.extend_lease(key) {
+            Ok(true) => self.outputs.push(Output::Extended),
+            Ok(false) => {}
+            Err(error) => debug!(key, %error, "failed to extend the lease"),
         }
     }
 
@@ -63,11 +76,11 @@ impl Session {
                     self.send_to_peer(message.node.clone(), vouch, now);
                 }
             }
-            Kind::Vouch => self
-                .witness
-                .handle_vouch(message)
-                .into_iter()
-                .for_each(|key| self.extend_lease(key)),
+            Kind::Vouch => {
+                if let Some(key) = self.witness.handle_vouch(message) {
+                    self.extend_lease(key);
+                }
+            }
             Kind::Unspecified => {}
         }
     }
