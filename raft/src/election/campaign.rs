@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use futures::stream::{self, BoxStream, SelectAll, StreamExt};
 use openraft::raft::{VoteRequest, VoteResponse};
+use tracing::debug;
 
 use super::voter::Voter;
 use crate::config::Timings;
@@ -70,7 +71,7 @@ impl Campaign<'_> {
         let canvass =
             tokio::time::timeout(self.timings.election_min * CANVASS_TIMEOUTS, canvass).await;
         let took = began.elapsed();
-        tracing::debug!(ballot = %request.vote, ?canvass, ?took, "canvassed the voters");
+        debug!(ballot = %request.vote, ?canvass, ?took, "canvassed the voters");
 
         match canvass {
             Ok(Canvass::Granted) => {
@@ -114,20 +115,44 @@ impl Campaign<'_> {
 
     /// Stops following the leader, if the mandate still holds. The caller holds the lock on appends.
     fn try_leave_leader(&self, vote: Vote) -> bool {
-        let contact = &self.voter.contact;
-        match self.mandate {
-            // An earlier election may have been won just now.
-            _ if vote.committed && vote.leader_id.node_id == self.node => false,
-            Mandate::Silence(_) => {
-                !self.is_silence_broken()
-                    && !self.voter.has_just_voted()
-                    && contact.try_stop_following(self.timings.election_min)
-            }
-            // Only the leader that has stepped down can release this replica from its lease.
-            Mandate::Handover(resigned) => {
-                vote.leader_id == resigned && contact.try_stop_following(Duration::ZERO)
-            }
+        let mandate = self.mandate;
+
+        // An earlier election may have been won just now.
+        if vote.committed && vote.leader_id.node_id == self.node {
+            debug!(%vote, ?mandate, "not campaigning: this replica has been elected");
+            return false;
         }
+
+        let lease_time = match mandate {
+            Mandate::Silence(_) => {
+                // The pre-vote says nothing about a leader that has made contact since.
+                if self.is_silence_broken() {
+                    debug!(%vote, "not campaigning: a leader has made contact");
+                    return false;
+                }
+                // The winner's first append may be on its way.
+                if self.voter.has_just_voted() {
+                    debug!(%vote, "not campaigning: this replica has just voted for another");
+                    return false;
+                }
+                self.timings.election_min
+            }
+            Mandate::Handover(resigned) => {
+                // Only the leader that has stepped down can release this replica from its lease.
+                if vote.leader_id != resigned {
+                    debug!(%vote, ?mandate, "not campaigning: the hand-over is from another leader");
+                    return false;
+                }
+                Duration::ZERO
+            }
+        };
+
+        // The leader's lease counts on this replica for that long after each acknowledgement.
+        if !self.voter.contact.try_stop_following(lease_time) {
+            debug!(%vote, ?lease_time, "not campaigning: the leader's lease may be valid");
+            return false;
+        }
+        true
     }
 
     fn is_silence_broken(&self) -> bool {
@@ -179,7 +204,7 @@ impl Campaign<'_> {
                     return Canvass::Outbid(answer.vote);
                 }
                 Some((node, answer)) => {
-                    grants.insert(node, answer.is_some_and(|it| it.vote_granted))
+                    grants.insert(node, answer.is_some_and(|answer| answer.vote_granted))
                 }
                 None => return Canvass::Refused,
             };
@@ -192,10 +217,14 @@ impl Campaign<'_> {
         // This replica must not respond to a leader or a candidate between the last check and the
         // election.
         let appending = self.voter.appending.write().await;
-        if self.voter.read_synced_vote().await != Some(previous) || !self.try_leave_leader(previous)
-        {
+        if self.voter.read_synced_vote().await != Some(previous) {
+            debug!(%ballot, %previous, "not campaigning: the vote has changed during the canvass");
             return;
         }
+        if !self.try_leave_leader(previous) {
+            return;
+        }
+
         // This fails only after openraft has stopped, which is reported as fatal.
         drop(self.voter.raft.trigger().elect(false).await);
         drop(appending);

@@ -83,11 +83,14 @@ impl LeaderContact {
     /// Records a keep-alive, if it is from the leader that this replica follows.
     pub(crate) fn try_record_keep_alive(&self, leader: Vote, now: Instant) -> bool {
         let mut known = self.known.lock();
-        let is_followed = known.followed == Some(leader);
-        if is_followed {
-            known.last_contact = known.last_contact.max(Some(now));
+
+        // This replica may have voted for another since, so it can promise this leader nothing.
+        if known.followed != Some(leader) {
+            return false;
         }
-        is_followed
+
+        known.last_contact = known.last_contact.max(Some(now));
+        true
     }
 
     /// Stops acknowledging keep-alives, so that this replica may vote or campaign. Returns `false`
@@ -95,14 +98,16 @@ impl LeaderContact {
     /// appends until openraft has its request.
     pub(crate) fn try_stop_following(&self, lease_time: Duration) -> bool {
         let mut known = self.known.lock();
-        let is_free = known.followed.is_none()
-            || known
+        if known.followed.is_some()
+            && known
                 .last_contact
-                .is_none_or(|at| at.elapsed() >= lease_time);
-        if is_free {
-            known.followed = None;
+                .is_some_and(|at| at.elapsed() < lease_time)
+        {
+            return false;
         }
-        is_free
+
+        known.followed = None;
+        true
     }
 
     pub(crate) fn follows(&self, candidate: Vote) -> bool {
@@ -143,7 +148,10 @@ impl LeaderContact {
     fn clock_to_instant(&self, clock: u64) -> Option<Instant> {
         let (first, began) = self.clock;
         let time = began.checked_add(Duration::from_millis(clock.checked_sub(first)?))?;
-        (time <= Instant::now()).then_some(time)
+        if time > Instant::now() {
+            return None;
+        }
+        Some(time)
     }
 
     /// Records that the leader had applied `index`, and so every acknowledged write, after the

@@ -71,9 +71,13 @@ impl Leadership {
     /// lease even before [`Leadership::track_term`] has noticed.
     pub(crate) fn term(&self) -> Option<u64> {
         let term = (*self.term.borrow())?;
-        self.lease_end(term)
-            .is_some_and(|end| Instant::now() < end)
-            .then_some(term)
+
+        // From the end of the lease on, another replica may have been elected.
+        let lease_end = self.lease_end(term)?;
+        if Instant::now() >= lease_end {
+            return None;
+        }
+        Some(term)
     }
 
     /// Watches the term in which this replica leads.
@@ -144,8 +148,11 @@ impl Leadership {
 
     /// The vote by which this replica is elected, unless it has resigned. It may lack the lease.
     pub(crate) fn find_own_vote(&self) -> Option<Vote> {
-        let vote = self.standing.borrow().find_winning_vote();
-        vote.filter(|vote| !self.lease.is_given_up(vote.leader_id.term))
+        let vote = self.standing.borrow().find_winning_vote()?;
+        if self.lease.is_given_up(vote.leader_id.term) {
+            return None;
+        }
+        Some(vote)
     }
 
     pub(crate) fn subscribe_to_standing(&self) -> watch::Receiver<Standing> {
@@ -181,10 +188,10 @@ impl Leadership {
 
     /// Returns `None` if a transfer is already in progress.
     pub(crate) fn begin_transfer(&self) -> Option<LeadershipTransferGuard<'_>> {
-        let is_first = !self.transferring.swap(true, Ordering::AcqRel);
-        // Not `then_some`, which would always build the guard, and end the other transfer by
-        // dropping it.
-        is_first.then(|| LeadershipTransferGuard(self))
+        if self.transferring.swap(true, Ordering::AcqRel) {
+            return None;
+        }
+        Some(LeadershipTransferGuard(self))
     }
 
     /// Keeps [`Leadership::term`] up to date until openraft stops. This wakes when the leader
@@ -205,9 +212,10 @@ impl Leadership {
                 .borrow_and_update()
                 .log_id
                 .map(|id| (id.leader_id.term, id.leader_id.node_id));
-            let term = elected
-                .filter(|elected| applied_of == Some(*elected))
-                .map(|(term, _)| term);
+            let term = match elected {
+                Some((term, _)) if applied_of == elected => Some(term),
+                _ => None,
+            };
 
             // openraft never deposes an isolated leader, so the lease decides.
             let lease_end = term.and_then(|term| self.lease_end(term));
@@ -236,7 +244,8 @@ impl Leadership {
             // at any time.
             let next_check = match leads {
                 Some(_) => lease_end,
-                None => elected.map(|_| now + heartbeat),
+                None if elected.is_some() => Some(now + heartbeat),
+                None => None,
             };
             let is_below_floor = self.is_below_floor();
             self.set_term(leads, term.is_some());

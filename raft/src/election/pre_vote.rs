@@ -88,10 +88,8 @@ impl PreVote {
             }
 
             let is_only_voter = voter_sets.iter().all(|voters| voters.len() == 1);
-            if let Some(last_contact) = self
-                .contact
-                .last_contact()
-                .filter(|last_contact| *last_contact > silent_since)
+            if let Some(last_contact) = self.contact.last_contact()
+                && last_contact > silent_since
             {
                 silent_since = last_contact;
                 timeout = self.choose_election_timeout(&voter_sets, leader);
@@ -109,11 +107,10 @@ impl PreVote {
                     self.voter.read_synced_vote().await;
                     true
                 } else {
-                    let yields =
-                        silent_since.elapsed() < self.timings.election_max * TIMEOUTS_FOR_FITTER;
-                    let vitals = yields.then(|| self.fitness.assess().vitals);
-                    self.campaign_after_pre_vote(&voter_sets, vitals).await
+                    self.campaign_after_pre_vote(&voter_sets, silent_since.elapsed())
+                        .await
                 };
+
                 // A lost election has collided with another replica's, so the next attempt waits
                 // longer. Repeating a pre-vote disrupts nothing.
                 let pause = if campaigns {
@@ -160,10 +157,17 @@ impl PreVote {
     async fn campaign_after_pre_vote(
         &self,
         voter_sets: &[BTreeSet<NodeId>],
-        vitals: Option<pb::Vitals>,
+        silence: Duration,
     ) -> bool {
+        // Without the vitals, no voter can object that it is fitter.
+        let mut vitals = None;
+        if silence < self.timings.election_max * TIMEOUTS_FOR_FITTER {
+            vitals = Some(self.fitness.assess().vitals);
+        }
+
         let last_contact = self.contact.last_contact();
         if !self.collect_pre_votes(voter_sets, vitals).await {
+            tracing::debug!(?silence, "not campaigning: no quorum grants the pre-vote");
             return false;
         }
 
@@ -200,6 +204,7 @@ impl PreVote {
         others.retain(|(node, ..)| {
             *node != self.node && voter_sets.iter().any(|voters| voters.contains(node))
         });
+
         let requests = others.iter().map(|(node, member, _)| async move {
             (
                 *node,
@@ -207,6 +212,7 @@ impl PreVote {
             )
         });
         let mut answers: FuturesUnordered<_> = requests.collect();
+
         let mut granted = BTreeSet::from([self.node]);
         while !is_quorum(voter_sets, |node| granted.contains(node)) {
             match answers.next().await {
@@ -233,17 +239,19 @@ impl PreVote {
             last_log: last_log.as_ref().map(wire::encode_log_id),
             vitals,
         };
-        match tokio::time::timeout(self.timings.election_min / 2, client.would_vote(request)).await
-        {
-            Ok(Ok(answer)) => {
-                let why_not = answer.into_inner().why_not;
-                if !why_not.is_empty() {
-                    tracing::debug!(member = member.name, why_not, "pre-vote rejected");
-                }
-                why_not.is_empty()
-            }
-            _ => false,
+
+        let answer =
+            tokio::time::timeout(self.timings.election_min / 2, client.would_vote(request));
+        let Ok(Ok(answer)) = answer.await else {
+            return false;
+        };
+
+        let why_not = answer.into_inner().why_not;
+        if !why_not.is_empty() {
+            tracing::debug!(member = member.name, why_not, "pre-vote rejected");
+            return false;
         }
+        true
     }
 
     /// Why this replica would reject a candidate whose log ends with `last_log`; `None` if it would
@@ -276,10 +284,13 @@ impl PreVote {
         }
 
         // With a shorter log, this replica may be unable to win in the candidate's place.
-        let objection = vitals
-            .filter(|_| last_log == own_log)
-            .and_then(|vitals| self.fitness.assess().find_objection_to(&vitals));
-        objection.map(|_| "it is fitter to lead")
+        if last_log == own_log
+            && let Some(vitals) = vitals
+            && self.fitness.assess().find_objection_to(&vitals).is_some()
+        {
+            return Some("it is fitter to lead");
+        }
+        None
     }
 
     /// Whether a leader lease that this replica acknowledged before it restarted may still be

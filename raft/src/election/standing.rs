@@ -60,6 +60,9 @@ impl Standing {
     /// The vote by which this replica is elected. openraft reports the role before that vote.
     pub(crate) fn find_winning_vote(&self) -> Option<Vote> {
         let has_won = self.vote.committed && self.vote.leader_id.node_id == self.node;
-        (self.state == ServerState::Leader && has_won).then_some(self.vote)
+        if self.state != ServerState::Leader || !has_won {
+            return None;
+        }
+        Some(self.vote)
     }
 }

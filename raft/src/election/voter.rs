@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use openraft::raft::{VoteRequest, VoteResponse};
 use tonic::Status;
+use tracing::debug;
 
 use super::leader_contact::LeaderContact;
 use super::leadership::Leadership;
@@ -32,28 +33,41 @@ impl Voter {
         mut request: VoteRequest<TypeConfig>,
     ) -> Result<VoteResponse<TypeConfig>, Status> {
         let _appending = self.appending.write().await;
+        let ballot = request.vote;
+        let refuse = |why: &'static str| {
+            debug!(%ballot, why, "refusing a vote");
+            Status::unavailable(why)
+        };
+
         // A campaign may outlast the silence that has started it.
         if self.leadership.term().is_some() {
-            return Err(Status::unavailable(IS_LEADER_REASON));
+            return Err(refuse(IS_LEADER_REASON));
         }
         // Otherwise two simultaneous candidates would give way to each other.
         if self.outranks(&request) {
-            return Err(Status::unavailable("it campaigns with a higher ballot"));
+            return Err(refuse("it campaigns with a higher ballot"));
         }
         // A winner's repeated request may arrive after its first append.
-        if self.contact.follows(request.vote) || !self.contact.try_stop_following(self.election_min)
-        {
-            return Err(Status::unavailable(HAS_LEADER_REASON));
+        if self.contact.follows(ballot) {
+            return Err(refuse(HAS_LEADER_REASON));
+        }
+        // The leader's lease counts on this replica for that long after each acknowledgement.
+        if !self.contact.try_stop_following(self.election_min) {
+            return Err(refuse(HAS_LEADER_REASON));
         }
 
         // The checks above decide on the lease. With its leader's consent, openraft ignores its own.
         request.leadership_transfer_from = self.read_synced_vote().await;
         let response = self.raft.vote(request).await;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
+
+        // Once it helps to elect another, no late acknowledgement may restore its own lease.
         if response.vote_granted {
             *self.voted.lock() = Some(Instant::now());
             self.leadership.give_up_lease(response.vote.leader_id.term);
         }
+
+        debug!(%ballot, is_granted = response.vote_granted, "answered a vote request");
         Ok(response)
     }
 

@@ -45,8 +45,8 @@ impl LeaderLease {
     /// The pause applies to one term. If this replica is elected again, it leads a newer term and
     /// sends appends.
     pub(crate) fn are_appends_paused(&self, term: u64, now: Instant) -> bool {
-        let silent = self.paused_until.lock();
-        silent.is_some_and(|(of_term, until)| of_term == term && now < until)
+        let pause = self.paused_until.lock();
+        pause.is_some_and(|(of_term, until)| of_term == term && now < until)
     }
 
     /// Whether any replica has acknowledged an append of this term that was sent at or after
@@ -68,7 +68,10 @@ impl LeaderLease {
     /// When the newest append of this term that a member has acknowledged was sent.
     pub(crate) fn find_last_ack(&self, node: NodeId, term: u64) -> Option<Instant> {
         let (of_term, sent) = *self.last_acks.lock().get(&node)?;
-        (of_term == term).then_some(sent)
+        if of_term != term {
+            return None;
+        }
+        Some(sent)
     }
 
     pub(crate) fn is_given_up(&self, term: u64) -> bool {
@@ -95,16 +98,21 @@ impl LeaderLease {
         now: Instant,
     ) -> Option<Instant> {
         let last_acks = self.last_acks.lock();
-        // After giving up a term, this replica may have helped to elect another, so no
-        // acknowledgement counts.
         let is_given_up = self.is_given_up(term);
 
         let acked_at = |voter: &NodeId| {
             if *voter == me {
                 return Some(now);
             }
-            let (ack_term, sent) = last_acks.get(voter)?;
-            (!is_given_up && *ack_term == term).then_some(*sent)
+            // After giving up a term, this replica may have helped to elect another, so no
+            // acknowledgement counts.
+            if is_given_up {
+                return None;
+            }
+            match last_acks.get(voter) {
+                Some((ack_term, sent)) if *ack_term == term => Some(*sent),
+                _ => None,
+            }
         };
 
         // `None` is the least, so a voter set without a quorum leaves no lease.
