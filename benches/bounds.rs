@@ -101,7 +101,7 @@ fn pool(
     };
     let node_selector = Selector::default();
     let tenants = Tenants::default();
-    Action::PutPool(PutPool {
+    Action::from(PutPool {
         pool,
         uid: "u".into(),
         ranges,
@@ -475,7 +475,7 @@ fn many_of_one_pool() {
         cool_down: 0,
         strict: false,
     };
-    bench.apply(vec![Action::PutPool(external.clone())]);
+    bench.apply(vec![Action::from(external.clone())]);
 
     // Half of the Nodes are in each zone, so a selector for the other zone moves every address.
     let node = |n: u32| PutNode {
@@ -486,7 +486,7 @@ fn many_of_one_pool() {
         capacity: None,
         kubelet: Kubelet::Ready,
     };
-    bench.apply((0..20).map(|n| Action::PutNode(node(n))).collect());
+    bench.apply((0..20).map(|n| Action::from(node(n))).collect());
 
     let egress = |n: u32| PutEgress {
         name: format!("egress-{n}").into(),
@@ -499,7 +499,7 @@ fn many_of_one_pool() {
         }],
         rest: "".into(),
     };
-    bench.apply((0..1_000).map(|n| Action::PutEgress(egress(n))).collect());
+    bench.apply((0..1_000).map(|n| Action::from(egress(n))).collect());
     bench.drain();
 
     let gone = |kind, name: &str| {
@@ -519,7 +519,7 @@ fn many_of_one_pool() {
         .insert("zone".into(), "b".into());
     bench.behind(
         "the selector of an ExternalIPPool moves 1,000 addresses",
-        vec![Action::PutPool(other)],
+        vec![Action::from(other)],
     );
 
     bench.behind(

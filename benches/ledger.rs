@@ -62,7 +62,7 @@ impl Bench {
 }
 
 fn pool(kind: PoolKind, name: &str, cidr: &str, subnet: Option<Subnet>) -> Action {
-    Action::PutPool(PutPool {
+    Action::from(PutPool {
         pool: PoolId {
             kind,
             name: name.into(),
@@ -78,7 +78,7 @@ fn pool(kind: PoolKind, name: &str, cidr: &str, subnet: Option<Subnet>) -> Actio
 }
 
 fn node(name: &str, ready: bool) -> Action {
-    Action::PutNode(PutNode {
+    Action::from(PutNode {
         name: name.into(),
         uid: "u".into(),
         labels: BTreeMap::new(),
@@ -89,7 +89,7 @@ fn node(name: &str, ready: bool) -> Action {
 }
 
 fn egress(name: &str) -> Action {
-    Action::PutEgress(PutEgress {
+    Action::from(PutEgress {
         name: name.into(),
         uid: "u".into(),
         created: Some(0),

@@ -98,7 +98,7 @@ fn build_ledger() -> Ledger {
         &mut ledger,
         Action::PutAllocationOrder(AllocationOrder::ReuseLast),
     );
-    apply(&mut ledger, Action::PutPool(pool));
+    apply(&mut ledger, Action::from(pool));
 
     let sets = 0..2 * REMEMBERED / REPLICAS;
     for number in sets.clone() {

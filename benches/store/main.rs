@@ -49,7 +49,7 @@ fn put_pool(name: &str, cidr: &str, cool_down: u64) -> Action {
     let (base, length) = cidr.split_once('/').expect("it has a length");
     let gateway = format!("{}.1", base.rsplit_once('.').expect("it is of IPv4").0);
     let prefix_length = length.parse().expect("it is a number");
-    Action::PutPool(PutPool {
+    Action::from(PutPool {
         pool: pool_id(PoolKind::IpPool, name),
         uid: "u".into(),
         tenants: Tenants::default(),
@@ -392,7 +392,7 @@ fn bind(n: u64) -> Action {
 }
 
 fn put_node(n: u64, ready: bool) -> Action {
-    Action::PutNode(PutNode {
+    Action::from(PutNode {
         name: format!("node-{n}").into(),
         uid: "u".into(),
         labels: [("kubernetes.io/os".into(), "linux".into())].into(),
@@ -403,7 +403,7 @@ fn put_node(n: u64, ready: bool) -> Action {
 }
 
 fn put_egress(n: u64) -> Action {
-    Action::PutEgress(PutEgress {
+    Action::from(PutEgress {
         name: format!("egress-{n}").into(),
         uid: "u".into(),
         created: None,
@@ -438,7 +438,7 @@ fn large(dir: &Path) -> Granting {
         cool_down: 0,
         strict: false,
     };
-    granting.apply([Action::PutPool(external)]);
+    granting.apply([Action::from(external)]);
     let all: Vec<u64> = (0..COOLING).collect();
     for some in all.chunks(500) {
         granting.apply(

@@ -497,7 +497,7 @@ fn range_to_cidrs(range: Range) -> Vec<IpNet> {
 mod tests {
     use holdfast_statemachine::address_user::{AddressUser, UserKind, Withhold};
     use holdfast_statemachine::command::{
-        EgressItem, PutEgress, PutPool, RaiseRules, RangeSpec, Tenants,
+        EgressItem, PoolOptions, PutEgress, PutPool, RaiseRules, RangeSpec, Tenants,
     };
     use holdfast_statemachine::{Action, Command, Entry, PoolId, Source};
 
@@ -536,8 +536,12 @@ mod tests {
             Action::RaiseRules(RaiseRules {
                 to: holdfast_statemachine::rules::FLOOR,
             }),
-            Action::pool_excluding(pool, Range::new(ip(12), ip(15)).into_iter().collect()),
-            Action::PutEgress(egress),
+            Action::PutPool {
+                put: pool,
+                exclude: Range::new(ip(12), ip(15)).into_iter().collect(),
+                options: PoolOptions::default(),
+            },
+            Action::from(egress),
             Action::Withhold(Withhold::new(service, vec![ip(8), ip(9)])),
         ];
 

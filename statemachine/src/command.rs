@@ -14,7 +14,7 @@ pub use crate::object::{ObjectId, ReservationId, Source};
 use crate::object::{PoolId, PoolKind};
 pub use crate::pool_options::{PeerSource, PoolOptions};
 use crate::settings::Policy;
-use crate::{Family, Millis, Name, Range, Revision, Rules};
+use crate::{Family, Millis, Name, Revision, Rules};
 
 /// One item of `ipRanges`, as written. R2.2 and the following rules define its allocatable
 /// addresses.
@@ -56,6 +56,11 @@ pub struct PutPool {
     pub strict: bool,
     /// The pool's Namespace selector and quota.
     pub tenants: Tenants,
+}
+
+impl PutPool {
+    /// The most exclusions of a pool. Each change of a Node inside the pool reads all of them.
+    pub const EXCLUDE_MAX: usize = 1_024;
 }
 
 /// The Namespaces that may allocate from a pool, and their quota: R20.1.
@@ -436,40 +441,7 @@ pub struct PutNode {
     pub kubelet: Kubelet,
 }
 
-/// See [`Action::Extended`](crate::Action::Extended).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Extended {
-    /// A pool with exclusions.
-    Pool {
-        /// The pool.
-        put: PutPool,
-        /// The addresses never to allocate: at most [`Extended::EXCLUDE_MAX`] ranges, which may
-        /// overlap.
-        exclude: Vec<Range>,
-    },
-    /// A Node with its addresses.
-    Node {
-        /// The Node.
-        put: PutNode,
-        /// At most [`Extended::ADDRESSES_MAX`] addresses, which no pool allocates.
-        addresses: Vec<IpAddr>,
-    },
-    /// An Egress whose addresses go to different zones: R11.44.
-    ZonalEgress(PutEgress),
-    /// A pool with exclusions and options, since cluster version 5.
-    PoolWithOptions {
-        /// The pool.
-        put: PutPool,
-        /// As in [`Extended::Pool`].
-        exclude: Vec<Range>,
-        /// The options.
-        options: PoolOptions,
-    },
-}
-
-impl Extended {
-    /// The most exclusions of a pool. Each change of a Node inside the pool reads all of them.
-    pub const EXCLUDE_MAX: usize = 1_024;
+impl PutNode {
     /// The most addresses of a Node. Cloud providers list every secondary address of its
     /// interfaces.
     pub const ADDRESSES_MAX: usize = 256;

@@ -1,9 +1,8 @@
 //! Raft log entries, their commands, and the actions that a command can request.
 //!
-//! These types are serialized into the log, so new enum variants go at the end. The golden files in
-//! `tests/` catch a change that would make an old log unreadable.
+//! These types are serialized into the log, an [`Action`] through `stored_action`. The golden files
+//! in `tests/` catch a change that would make an old log unreadable.
 
-use std::borrow::Cow;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -12,8 +11,8 @@ use crate::address_user::Withhold;
 use crate::adopt::Adopt;
 use crate::attachment::{Attach, AttachClaim, Decline, DeleteAgent, Detach, PutAgent};
 use crate::command::{
-    DeleteEgress, DeleteNode, DeletePool, Drain, Extended, Fence, Grant, LosePod, Observe, Pin,
-    PoolOptions, PutEgress, PutNode, PutPool, PutSettings, RaiseRules, Rebalance, ReleaseGrant,
+    DeleteEgress, DeleteNode, DeletePool, Drain, Fence, Grant, LosePod, Observe, Pin, PoolOptions,
+    PutEgress, PutNode, PutPool, PutSettings, RaiseRules, Rebalance, ReleaseGrant,
     ReleaseReservation, ReleaseRetained, Reserve, Sweep, Undrain, Unpin,
 };
 use crate::floating::Float;
@@ -52,10 +51,18 @@ pub struct Command {
 }
 
 /// The operation that a command requests.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Declares a pool.
-    PutPool(PutPool),
+    PutPool {
+        /// The pool.
+        put: PutPool,
+        /// The addresses never to allocate: at most [`PutPool::EXCLUDE_MAX`] ranges, which may
+        /// overlap. Since cluster version 2.
+        exclude: Vec<Range>,
+        /// Its options, since cluster version 5.
+        options: PoolOptions,
+    },
     /// Deletes a pool. One that has addresses held is retired.
     DeletePool(DeletePool),
     /// Declares a StatefulSet's reservation.
@@ -67,11 +74,22 @@ pub enum Action {
     /// Ends a grant or a binding.
     ReleaseGrant(ReleaseGrant),
     /// Declares an Egress.
-    PutEgress(PutEgress),
+    PutEgress {
+        /// The Egress.
+        put: PutEgress,
+        /// Whether its addresses go to different zones, since cluster version 2: R11.44.
+        is_zonal: bool,
+    },
     /// Deletes an Egress.
     DeleteEgress(DeleteEgress),
     /// Declares a Node.
-    PutNode(PutNode),
+    PutNode {
+        /// The Node.
+        put: PutNode,
+        /// At most [`PutNode::ADDRESSES_MAX`] addresses, which no pool allocates. Since cluster
+        /// version 2.
+        addresses: Vec<IpAddr>,
+    },
     /// Deletes a Node.
     DeleteNode(DeleteNode),
     /// Empties a Node of egress IPs and keeps it empty.
@@ -119,16 +137,14 @@ pub enum Action {
     /// Sets the pools for which Nodes are not eligible, since cluster version 2. Only a leader
     /// proposes it.
     PutExclusions(PutExclusions),
-    /// Declares a pool with exclusions, a Node with addresses or a zonal Egress, since cluster
-    /// version 2. The commands that it extends keep their layout, so that older logs stay readable.
-    Extended(Extended),
     /// Another host answered a probe for a Pod's address, since cluster version 2.
     Decline(Decline),
     /// Gives an interface of a Pod's sandbox the addresses of an IPAMClaim, since cluster
     /// version 3.
     AttachClaim(AttachClaim),
-    /// Sets addresses aside for owners that may return, since cluster version 4.
-    SetAside(Vec<SetAside>),
+    /// Sets addresses aside for owners that may return, since cluster version 4. A reason other
+    /// than `Unknown` needs version 5.
+    SetAside(SetAsideReason, Vec<SetAside>),
     /// Ends the time for which addresses are set aside, since cluster version 4.
     ReleaseSetAside(Vec<IpAddr>),
     /// An `Attach` for a Pod whose addresses outlive it, since cluster version 4.
@@ -139,8 +155,6 @@ pub enum Action {
     Withhold(Withhold),
     /// Sets the allocation order of pools that have none of their own, since cluster version 5.
     PutAllocationOrder(AllocationOrder),
-    /// A `SetAside` with its reason, since cluster version 5.
-    SetAsideFor(SetAsideReason, Vec<SetAside>),
     /// Records that Pods have run with these addresses, each with the revision of its grant. Since
     /// cluster version 5.
     Confirm(Vec<(IpAddr, Revision)>),
@@ -151,74 +165,51 @@ pub enum Action {
     PutPorts(PutPorts),
 }
 
+/// Declares a pool without exclusions and options.
+impl From<PutPool> for Action {
+    fn from(put: PutPool) -> Action {
+        Action::PutPool {
+            put,
+            exclude: Vec::new(),
+            options: PoolOptions::default(),
+        }
+    }
+}
+
+/// Declares a Node without addresses.
+impl From<PutNode> for Action {
+    fn from(put: PutNode) -> Action {
+        Action::PutNode {
+            put,
+            addresses: Vec::new(),
+        }
+    }
+}
+
+/// Declares an Egress that is not zonal.
+impl From<PutEgress> for Action {
+    fn from(put: PutEgress) -> Action {
+        Action::PutEgress {
+            put,
+            is_zonal: false,
+        }
+    }
+}
+
 impl Action {
-    /// Declares a pool. It needs cluster version 2 only if it excludes anything.
-    pub fn pool_excluding(put: PutPool, exclude: Vec<Range>) -> Action {
-        if exclude.is_empty() {
-            Action::PutPool(put)
-        } else {
-            Action::Extended(Extended::Pool { put, exclude })
-        }
-    }
-
-    /// Declares a pool. It needs cluster version 5 only if it has any option.
-    pub fn pool_with_options(put: PutPool, exclude: Vec<Range>, options: PoolOptions) -> Action {
-        if options == PoolOptions::default() {
-            Action::pool_excluding(put, exclude)
-        } else {
-            Action::Extended(Extended::PoolWithOptions {
-                put,
-                exclude,
-                options,
-            })
-        }
-    }
-
-    /// Declares a Node. It needs cluster version 2 only if it has addresses.
-    pub fn node_at(put: PutNode, addresses: Vec<IpAddr>) -> Action {
-        if addresses.is_empty() {
-            Action::PutNode(put)
-        } else {
-            Action::Extended(Extended::Node { put, addresses })
-        }
-    }
-
-    /// The command that an [`Action::Extended`] extends. Any other command is itself.
-    pub fn plain(&self) -> Cow<'_, Action> {
-        match self {
-            Action::Extended(
-                Extended::Pool { put, .. } | Extended::PoolWithOptions { put, .. },
-            ) => Cow::Owned(Action::PutPool(put.clone())),
-            Action::Extended(Extended::Node { put, .. }) => {
-                Cow::Owned(Action::PutNode(put.clone()))
-            }
-            Action::Extended(Extended::ZonalEgress(put)) => {
-                Cow::Owned(Action::PutEgress(put.clone()))
-            }
-            _ => Cow::Borrowed(self),
-        }
-    }
-
     /// The name of the command's target, for the cause of its changes: R15.4.
     pub(crate) fn object_name(&self) -> String {
         match self {
-            Action::PutPool(put)
-            | Action::Extended(
-                Extended::Pool { put, .. } | Extended::PoolWithOptions { put, .. },
-            ) => put.pool.name.to_string(),
+            Action::PutPool { put, .. } => put.pool.name.to_string(),
             Action::DeletePool(delete) => delete.pool.name.to_string(),
             Action::Reserve(reserve) => reserve.id.to_string(),
             Action::ReleaseReservation(release) => release.id.to_string(),
             Action::ReleaseRetained(release) => release.id.to_string(),
             Action::Grant(grant) => grant.owner.reference().to_string(),
             Action::ReleaseGrant(release) => release.owner.to_string(),
-            Action::PutEgress(put) | Action::Extended(Extended::ZonalEgress(put)) => {
-                put.name.to_string()
-            }
+            Action::PutEgress { put, .. } => put.name.to_string(),
             Action::DeleteEgress(delete) => delete.name.to_string(),
-            Action::PutNode(put) | Action::Extended(Extended::Node { put, .. }) => {
-                put.name.to_string()
-            }
+            Action::PutNode { put, .. } => put.name.to_string(),
             Action::DeleteNode(delete) => delete.name.to_string(),
             Action::Drain(drain) => drain.node.to_string(),
             Action::Undrain(undrain) => undrain.node.to_string(),
@@ -245,8 +236,7 @@ impl Action {
             Action::Unpin(unpin) => unpin.egress.to_string(),
             Action::Observe(observe) => observe.pool.to_string(),
             Action::Withhold(withhold) => withhold.user.qualified_name(),
-            Action::SetAside(_)
-            | Action::SetAsideFor(..)
+            Action::SetAside(..)
             | Action::Confirm(_)
             | Action::PutAllocationOrder(_)
             | Action::ReleaseSetAside(_)

@@ -20,6 +20,7 @@
 //! | `tenant_denial`, `withheld`, `waiting` | why an IP is not allocated |
 //! | `codec`, `conflict`, `pool_options` | the binary encoding, adoption's conflicts, and a pool's options |
 //! | `command`, `selector_text`, `adopt`, `attachment`, `set_aside`, `floating`, `session`, `witness`, `remembered`, `entry` | the input: commands by subject, and the log entry that contains them |
+//! | `stored_action` | the form in which the log stores a command |
 //! | `outcome`, `change` | the output: each command's result, and the change feed |
 //! | `row`, `layouts`, `packed`, `kinds` | the state: rows, their versioned encodings, and their tables |
 //! | `free_space`, `scheduler` | the search for free IPs, and for an egress IP's Node |
@@ -69,6 +70,7 @@ mod sets;
 mod settings;
 mod stamp;
 pub mod store;
+mod stored_action;
 mod tenant_denial;
 mod time_note;
 mod waiting;

@@ -1,6 +1,6 @@
 //! A mock cluster version 8 for the upgrade tests, with one new row layout.
 //!
-//! Its new command is `SetAsideFor` with a new reason.
+//! Its new command is `SetAside` with a new reason.
 //!
 //! A build with the `next-rules` feature stands in for the next release. No other build includes
 //! this module.

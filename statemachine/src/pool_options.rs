@@ -44,6 +44,11 @@ impl PeerSource {
 }
 
 impl PoolOptions {
+    /// Whether no option is set.
+    pub fn is_default(&self) -> bool {
+        *self == PoolOptions::default()
+    }
+
     /// The lowest cluster version that can store these options.
     pub(crate) fn cluster_version(&self) -> Rules {
         match self.peer_source {

@@ -190,7 +190,7 @@ impl Client {
         let command = Command {
             source: Source::Api,
             only_in_term: None,
-            action: Action::PutNode(put),
+            action: Action::from(put),
         };
         let fate = match self
             .node

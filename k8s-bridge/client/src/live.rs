@@ -31,13 +31,13 @@ impl Live {
     pub fn desired_action(&self) -> Option<Action> {
         translate::translate(Accepted::default(), self.object.as_ref().ok()?, None, &())
             .ok()?
-            .action
+            .into_first_action()
     }
 
     /// The same for a pool.
     pub fn desired_pool(&self) -> Option<PutPool> {
         match self.desired_action()? {
-            Action::PutPool(put) => Some(put),
+            Action::PutPool { put, .. } => Some(put),
             _ => None,
         }
     }

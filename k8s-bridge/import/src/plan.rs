@@ -482,7 +482,7 @@ fn usable_ranges(pool: &Object) -> Result<Vec<Range>, InvalidPool> {
     }
     let translated = translate::translate(Accepted::default(), pool, None, &())
         .map_err(|mut problems| InvalidPool::Field(problems.swap_remove(0)))?;
-    let Some(Action::PutPool(put)) = translated.action else {
+    let Some(Action::PutPool { put, .. }) = translated.into_first_action() else {
         return Ok(Vec::new());
     };
     pool_spec::usable_in(Mode::Standalone, &put).map_err(InvalidPool::Rejected)

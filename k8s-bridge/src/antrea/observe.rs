@@ -76,7 +76,7 @@ fn build_rebind_actions(cache: &Cache, pod: &Key) -> Option<(Action, Action)> {
         &(),
     )
     .ok()?
-    .action?;
+    .into_first_action()?;
     if !matches!(bind, Action::Grant(_)) {
         return None;
     }

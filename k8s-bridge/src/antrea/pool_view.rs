@@ -7,7 +7,7 @@ use std::sync::Arc;
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_status::STATUS_MAX;
-use holdfast_k8s_translate::{Accepted, translate};
+use holdfast_k8s_translate::{Accepted, Translated, translate};
 use holdfast_statemachine::adopt::Mode;
 use holdfast_statemachine::command::{Observe, Observed, ReservationId};
 use holdfast_statemachine::row::Holder;
@@ -297,8 +297,10 @@ fn usable_ranges(live: &Live, accepted: Accepted) -> Vec<Range> {
         .as_ref()
         .ok()
         .and_then(|pool| translate(accepted, pool, None, &()).ok());
-    match translated.and_then(|translated| translated.action) {
-        Some(Action::PutPool(put)) => pool_spec::usable_in(Mode::Antrea, &put).unwrap_or_default(),
+    match translated.and_then(Translated::into_first_action) {
+        Some(Action::PutPool { put, .. }) => {
+            pool_spec::usable_in(Mode::Antrea, &put).unwrap_or_default()
+        }
         _ => Vec::new(),
     }
 }

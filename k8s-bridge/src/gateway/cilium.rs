@@ -486,7 +486,7 @@ mod tests {
         ledger.apply(
             plan(&[&policy("z", &any, ""), &chooser])
                 .into_iter()
-                .map(Action::PutEgress)
+                .map(Action::from)
                 .collect(),
         );
 

@@ -142,7 +142,7 @@ impl InMemory {
             namespace_labels: Labels::new(),
         };
         self.apply(vec![
-            Action::PutNode(node),
+            Action::from(node),
             Action::PutAgent(agent),
             Action::Attach(attach),
         ]);

@@ -24,7 +24,7 @@ pub async fn write_claim_status(ledger: &TermLedger, pass: &mut Pass<Option<Valu
     let namespace = objects.cache.namespace(&key.namespace);
     let translated =
         translate::translate(Accepted::default(), object, namespace.as_ref(), &*objects);
-    if translated.is_ok_and(|it| it.action.is_none()) {
+    if translated.is_ok_and(|translated| translated.actions.is_empty()) {
         // Its network is missing, or another IPAM's.
         return Next::UpToDate;
     }

@@ -265,7 +265,7 @@ fn wanted_egress_status(
         .conditions
         .extend(steered(&rest, realised.is_some(), row.stamp.at));
     let is_known = match (&live.object, live.desired_action()) {
-        (Ok(Object::Egress(egress)), Some(Action::PutEgress(put))) => {
+        (Ok(Object::Egress(egress)), Some(Action::PutEgress { put, .. })) => {
             put.rest == rest && compare(egress, &row) == SpecDiff::UpToDate
         }
         _ => false,

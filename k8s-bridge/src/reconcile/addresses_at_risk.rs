@@ -4,9 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use holdfast_statemachine::command::{
-    Extended, OwnerRef, PutPool, ReleaseGrant, ReservationId, ReserveSpec,
-};
+use holdfast_statemachine::command::{OwnerRef, PutPool, ReleaseGrant, ReservationId, ReserveSpec};
 use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Change, Event, Held, Ledger, Name};
@@ -144,20 +142,16 @@ fn find_partly_previewed(
             .get(&put.pool)
             .is_some_and(|row| row.wanted.uid != put.uid)
     };
-    let pool =
-        match action {
-            Action::PutPool(put)
-            | Action::Extended(
-                Extended::Pool { put, .. } | Extended::PoolWithOptions { put, .. },
-            ) if is_another(put) => &put.pool,
-            Action::DeletePool(delete) => &delete.pool,
-            _ => {
-                return find_partly_previewed_reservation(ledger, action, changes)
-                    .into_iter()
-                    .cloned()
-                    .collect();
-            }
-        };
+    let pool = match action {
+        Action::PutPool { put, .. } if is_another(put) => &put.pool,
+        Action::DeletePool(delete) => &delete.pool,
+        _ => {
+            return find_partly_previewed_reservation(ledger, action, changes)
+                .into_iter()
+                .cloned()
+                .collect();
+        }
+    };
 
     // The ledger looks at every reservation that names the pool, which counts against the bound.
     let naming: Vec<ReservationId> = ledger.naming(pool).cloned().collect();
@@ -274,7 +268,7 @@ mod tests {
 
     fn pool(name: &str, third: u8) -> Action {
         let ends = |last: u8| Name::from(format!("10.0.{third}.{last}"));
-        Action::PutPool(PutPool {
+        Action::from(PutPool {
             pool: PoolId {
                 kind: PoolKind::IpPool,
                 name: name.into(),
@@ -514,10 +508,10 @@ mod tests {
             })
         };
         let another = |third| {
-            let Action::PutPool(put) = pool("a", third) else {
+            let Action::PutPool { put, .. } = pool("a", third) else {
                 unreachable!("it is a pool")
             };
-            Action::PutPool(PutPool {
+            Action::from(PutPool {
                 uid: "another".into(),
                 ..put
             })
@@ -546,14 +540,14 @@ mod tests {
         };
         assert_eq!(found(&mut ledger, another(2)), of(0..6));
         // The same pool with more addresses frees nothing.
-        let Action::PutPool(same) = pool("a", 1) else {
+        let Action::PutPool { put: same, .. } = pool("a", 1) else {
             unreachable!("it is a pool")
         };
         let more = vec![RangeSpec::StartEnd("10.0.1.10".into(), "10.0.1.251".into())];
         assert_eq!(
             found(
                 &mut ledger,
-                Action::PutPool(PutPool {
+                Action::from(PutPool {
                     ranges: more,
                     ..same
                 })
@@ -565,10 +559,10 @@ mod tests {
     /// The Pod of ordinal 1 keeps the superseded addresses of all, so none is freed yet.
     #[test]
     fn addresses_that_are_replaced_without_a_rollout_are_at_risk() {
-        let Action::PutPool(put) = pool("a", 3) else {
+        let Action::PutPool { put, .. } = pool("a", 3) else {
             unreachable!("it is a pool")
         };
-        let another = Action::PutPool(PutPool {
+        let another = Action::from(PutPool {
             uid: "another".into(),
             ..put
         });

@@ -104,10 +104,7 @@ impl Reconciler {
                     .into_iter()
                     .map(Action::DeleteEgress)
                     .collect::<Vec<_>>(),
-                planned
-                    .into_iter()
-                    .map(Action::PutEgress)
-                    .collect::<Vec<_>>(),
+                planned.into_iter().map(Action::from).collect::<Vec<_>>(),
             )
         });
         // A ledger whose disks are nearly full still accepts an entry that only deletes.

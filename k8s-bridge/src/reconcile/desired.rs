@@ -396,50 +396,45 @@ impl Reconciler {
             self.emit_warning(key, live, warning.reason, warning.text);
         }
 
-        let action = match (translated.action, object) {
-            (Some(Action::PutNode(mut put)), Object::Node(node)) => {
+        let mut actions = translated.actions;
+        match (actions.first_mut(), object) {
+            (Some(Action::PutPool { .. }), _) => self.warn_of_unsupported_order(key, live, object),
+            (Some(Action::PutNode { put, .. }), Object::Node(node)) => {
                 put.ready = self.evaluate_readiness(key, &put.name, node);
-                Some(Action::PutNode(put))
             }
-            (Some(Action::PutEgress(mut put)), Object::Egress(egress)) => {
+            (Some(Action::PutEgress { put, .. }), Object::Egress(egress)) => {
                 for warning in self
                     .ledger
-                    .read(|ledger| translate::shared_with(ledger.tables(), &put))
+                    .read(|ledger| translate::shared_with(ledger.tables(), put))
                 {
                     self.emit_warning(key, live, warning.reason, warning.text);
                 }
                 if let Some(written) = egress.list_controller_ips() {
                     self.ledger
-                        .read(|ledger| keep_requested_ips(&mut put, &written, ledger.tables()));
+                        .read(|ledger| keep_requested_ips(put, &written, ledger.tables()));
                 }
-                Some(Action::PutEgress(put))
             }
             (Some(Action::Reserve(reserve)), Object::IpamClaim(_)) => {
-                return Some((self.plan_claim(key, live, reserve), translated.unread));
+                return Some((
+                    self.plan_claim(key, live, reserve.clone()),
+                    translated.unread,
+                ));
             }
-            (Some(action), _) => Some(action),
+            (Some(_), _) => {}
             (None, _) => {
                 // The outcome of its Float decides that.
                 if !matches!(object, Object::Pod(pod) if translate::floating::is_requested(pod)) {
                     self.clear_refusal(key);
                 }
-                self.has_grants_on_fenced_node(key, live).then(|| {
-                    build_deletion(
-                        ObjectId::Pod(key.namespace.clone(), key.name.clone()),
-                        live.uid.clone(),
-                    )
-                })
+                if self.has_grants_on_fenced_node(key, live) {
+                    let pod = ObjectId::Pod(key.namespace.clone(), key.name.clone());
+                    actions.push(build_deletion(pod, live.uid.clone()));
+                }
             }
-        };
-
-        if matches!(action, Some(Action::PutPool(_))) {
-            self.warn_of_unsupported_order(key, live, object);
         }
 
-        let action = action.map(|action| translated.extension.of(action));
-        let actions = action
+        let actions = actions
             .into_iter()
-            .chain(translated.further)
             .filter(|action| self.is_action_supported(key, live, action))
             .map(|action| match action {
                 Action::Grant(grant) => Action::Grant(

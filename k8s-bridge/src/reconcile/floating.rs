@@ -181,7 +181,7 @@ impl Reconciler {
             .read(|ledger| Accepted::of(ledger.tables(), object));
         let namespace = self.objects.cache.namespace(&id.namespace);
         let translated = translate(accepted, object, namespace.as_ref(), &*self.objects);
-        let actions = translated.map(|translated| translated.further);
+        let actions = translated.map(|translated| translated.actions);
 
         let spec = actions.iter().flatten().find_map(|action| match action {
             Action::Reserve(reserve) if reserve.id == *id => Some(&reserve.spec),

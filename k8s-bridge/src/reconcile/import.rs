@@ -105,13 +105,13 @@ impl Reconciler {
     pub(super) fn list_import_preferences(&self, key: &Key, pool: &Live) -> Vec<SetAside> {
         let is_new =
             is_import_enabled(pool) && !self.importing.contains(key, &describe_import_state(pool));
-        let Some(action) = pool.desired_action().filter(|_| is_new) else {
+        if !is_new {
+            return Vec::new();
+        }
+        let Some(put) = pool.desired_pool() else {
             return Vec::new();
         };
-        let Action::PutPool(put) = &*action.plain() else {
-            return Vec::new();
-        };
-        let ranges = pool_spec::usable_in(Mode::Standalone, put).unwrap_or_default();
+        let ranges = pool_spec::usable_in(Mode::Standalone, &put).unwrap_or_default();
 
         let mut preferences = Vec::new();
         for (key, live) in self.objects.cache.list(Kind::Pod) {
@@ -137,7 +137,7 @@ impl Reconciler {
             );
             let bindings: Vec<Action> = translated
                 .into_iter()
-                .flat_map(|translated| translated.action.into_iter().chain(translated.further))
+                .flat_map(|translated| translated.actions)
                 .collect();
             for shown in reported {
                 let interface = shown

@@ -241,7 +241,7 @@ impl Reconciler {
         }
 
         let set_aside = |reason, items: Vec<SetAside>| {
-            (!items.is_empty()).then(|| Action::SetAsideFor(reason, items))
+            (!items.is_empty()).then(|| Action::SetAside(reason, items))
         };
         let reserve = Action::Reserve(Reserve {
             spec: ReserveSpec {

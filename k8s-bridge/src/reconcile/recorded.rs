@@ -200,7 +200,7 @@ impl Reconciler {
 
             if !allowed.is_empty() {
                 self.ledger
-                    .propose(vec![Action::SetAsideFor(reason, allowed)])
+                    .propose(vec![Action::SetAside(reason, allowed)])
                     .await?;
             }
         }
@@ -292,7 +292,7 @@ impl Reconciler {
     /// The IPs in the spec of an Egress that the ledger does not know yet, if another Egress could
     /// be allocated them first: one that waits for the same missing pool, or one of the same batch.
     fn list_egress_preferences(&self, live: &Live, is_among_egresses: bool) -> Vec<SetAside> {
-        let Some(Action::PutEgress(put)) = live.desired_action() else {
+        let Some(Action::PutEgress { put, .. }) = live.desired_action() else {
             return Vec::new();
         };
         if self

@@ -332,7 +332,7 @@ mod tests {
             pools: vec!["e".into()],
             addresses: vec![[1, 1, 1, 2].into()],
         };
-        ledger.apply(vec![Action::PutPool(pool), Action::Grant(grant)]);
+        ledger.apply(vec![Action::from(pool), Action::Grant(grant)]);
         let services = Services::new(
             TermLedger::new(AnyLedger::new(ledger.clone()), 1, "c"),
             api.client(),

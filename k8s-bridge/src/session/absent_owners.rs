@@ -37,7 +37,7 @@ fn set_aside(address: IpAddr, grant: GrantRow, owner: Holder, retention: Millis)
 fn to_actions(reason: SetAsideReason, items: &[SetAside]) -> Vec<Action> {
     items
         .chunks(ADDRESSES_MAX)
-        .map(|entry| Action::SetAsideFor(reason, entry.to_vec()))
+        .map(|entry| Action::SetAside(reason, entry.to_vec()))
         .collect()
 }
 

@@ -16,7 +16,6 @@ use holdfast_k8s_client::{FailedRequest, REQUEST_TIMEOUT, pause, with_timeout};
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_k8s_translate::{self as translate, Accepted};
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, Conflict, Mode};
 use holdfast_statemachine::command::Undrain;
 use holdfast_statemachine::outcome::Note;
@@ -180,7 +179,7 @@ impl Adoption {
                 cache: &self.objects.cache,
             })
         }) {
-            if let Action::SetAsideFor(_, items) = &action {
+            if let Action::SetAside(_, items) = &action {
                 info!(
                     addresses = items.len(),
                     "setting aside the IPs of owners that are missing after the restore"
@@ -265,17 +264,23 @@ impl Adoption {
         }
     }
 
-    /// Adds the exclusions of a pool's object to its action, because a plain `PutPool` would drop
-    /// them.
+    /// Gives a pool's action the exclusions and the options of its object. An action that is planned
+    /// from the pool's row has none, and would clear them.
     fn with_exclusions(&self, action: Action) -> Action {
-        let Action::PutPool(put) = &action else {
+        let Action::PutPool { put, .. } = action else {
             return action;
         };
         let live = self.objects.cache.get(&Key::pool(&put.pool));
-        let translated = live.and_then(|live| {
-            translate::translate(Accepted::default(), live.object.as_ref().ok()?, None, &()).ok()
-        });
-        translated.map_or_default(|it| it.extension).of(action)
+        match live.and_then(|live| live.desired_action()) {
+            Some(Action::PutPool {
+                exclude, options, ..
+            }) => Action::PutPool {
+                put,
+                exclude,
+                options,
+            },
+            _ => Action::from(put),
+        }
     }
 
     fn claims(&self) -> Claims<'_> {
@@ -347,7 +352,7 @@ impl Adoption {
                     .read(|it| Some(it.tables().pools().get(&put.pool)?.wanted.ranges.clone()));
                 if known.is_none_or(|ranges| ranges != put.ranges) {
                     // The reconciler reports a refusal later.
-                    self.propose_with_retry(Action::PutPool(put)).await?;
+                    self.propose_with_retry(Action::from(put)).await?;
                 }
             }
         }

@@ -276,7 +276,7 @@ impl Claims<'_> {
         let namespace = self.cache.namespace(&key.namespace);
         let action = translate::translate(Accepted::default(), object, namespace.as_ref(), &())
             .ok()
-            .and_then(|translated| translated.action);
+            .and_then(translate::Translated::into_first_action);
         let (ordinal, pools) = match action {
             Some(Action::Grant(Grant {
                 owner: Owner::Pod(pod),
@@ -320,7 +320,7 @@ impl Claims<'_> {
                 &(),
             )
             .ok()?
-            .action?
+            .into_first_action()?
             {
                 Action::Reserve(reserve) => Some(reserve.spec),
                 _ => None,
@@ -457,7 +457,7 @@ fn build_egress_claim(key: Key, live: &Live) -> Option<(impl Ord + use<>, AdoptI
         return None;
     };
     let created = egress.metadata.creation_timestamp;
-    let Some(Action::PutEgress(put)) = live.desired_action() else {
+    let Some(Action::PutEgress { put, .. }) = live.desired_action() else {
         return None;
     };
     let named: BTreeSet<IpAddr> = put.items.iter().filter_map(|item| item.address).collect();

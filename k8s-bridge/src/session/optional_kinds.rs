@@ -32,7 +32,10 @@ impl Claims<'_> {
             let namespace = self.cache.namespace(&key.namespace);
             let translated =
                 translate::translate(Accepted::default(), object, namespace.as_ref(), self.cache);
-            let Some(Action::Reserve(reserve)) = translated.ok().and_then(|it| it.action) else {
+            let Some(Action::Reserve(reserve)) = translated
+                .ok()
+                .and_then(translate::Translated::into_first_action)
+            else {
                 continue;
             };
             for address in reserve.spec.fixed {

@@ -89,7 +89,7 @@ impl<'a> WaitingPools<'a> {
                     .copied()
                     .map(to_range_spec)
                     .collect();
-                actions.push(Action::PutPool(PutPool {
+                actions.push(Action::from(PutPool {
                     ranges,
                     ..row.wanted.clone()
                 }));
@@ -156,7 +156,7 @@ impl<'a> WaitingPools<'a> {
                 pool: pool.clone(),
                 uid: PLACEHOLDER_UID.into(),
             };
-            pairs.push([Action::PutPool(put), Action::DeletePool(delete)]);
+            pairs.push([Action::from(put), Action::DeletePool(delete)]);
         }
         pairs
     }

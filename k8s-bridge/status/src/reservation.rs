@@ -519,7 +519,7 @@ mod tests {
         let object = Object::from_value(kind, object).expect("is readable");
         translate(Accepted::default(), &object, None, &())
             .expect("is right")
-            .action
+            .into_first_action()
             .expect("asks for something")
     }
 

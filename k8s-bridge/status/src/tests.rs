@@ -337,8 +337,10 @@ fn applying_an_export_requests_the_recorded_state() {
     let plan = translate::plan(manifests.objects(), &source(), None).expect("plans");
     for command in &plan.commands {
         match &command.action {
-            Action::PutPool(put) => assert_eq!(*put, ledger.tables().pools()[&put.pool].wanted),
-            Action::PutEgress(put) => {
+            Action::PutPool { put, .. } => {
+                assert_eq!(*put, ledger.tables().pools()[&put.pool].wanted);
+            }
+            Action::PutEgress { put, .. } => {
                 assert_eq!(
                     (&*put.uid, put.created, put.plural),
                     ("12-34", Some(1_796_025_000), true)

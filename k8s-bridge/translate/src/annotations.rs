@@ -26,7 +26,7 @@ use holdfast_k8s_objects::spelling::closest_match;
 use holdfast_k8s_objects::{FLOATING_IP_GATE, Kind};
 use holdfast_statemachine::address::{self, BadAddress};
 use holdfast_statemachine::command::{
-    Contiguity, Extended, PeerSource, ReserveSpec, Retention, Selector,
+    Contiguity, PeerSource, PutPool, ReserveSpec, Retention, Selector,
 };
 use holdfast_statemachine::row::AllocationOrder;
 use holdfast_statemachine::{BadSelector, Millis, Name, Range, pool_spec};
@@ -456,7 +456,7 @@ pub fn exclude(value: &str) -> Result<Vec<Range>, Fault> {
         split_list(value)
             .map(range)
             .collect::<Result<Vec<Range>, Fault>>()?,
-        Extended::EXCLUDE_MAX,
+        PutPool::EXCLUDE_MAX,
     )
 }
 

@@ -39,8 +39,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_statemachine::command::{
-    DeleteEgress, DeleteNode, DeletePool, Extended, Grant, ObjectId, Owner, OwnerRef, PodOwner,
-    ReleaseGrant, ReleaseReservation, ReservationId, ReserveSpec, Selector,
+    DeleteEgress, DeleteNode, DeletePool, Grant, ObjectId, Owner, OwnerRef, PodOwner, ReleaseGrant,
+    ReleaseReservation, ReservationId, ReserveSpec, Selector,
 };
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Command, Name, PoolId, PoolKind, Source, Tables};
@@ -64,7 +64,7 @@ pub use pod_keys::check_pod_keys;
 pub use pool::check_range_count;
 pub use stateful_set::{needs_namespace, served_networks};
 pub use steering::check_egress_limits;
-pub use translated::{Extension, Translated, Warning};
+pub use translated::{Translated, Warning};
 
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
@@ -212,8 +212,6 @@ pub fn translate(
     diagnostics.check_annotations(object);
     diagnostics.check_labels(object);
 
-    let excluded = accepted.exclude.clone();
-    let accepted_options = accepted.options.clone();
     let actions = match object {
         Object::Namespace(namespace) => {
             diagnostics.check_namespace(namespace);
@@ -237,18 +235,19 @@ pub fn translate(
                 None,
                 "false",
             );
-            let put = pool::translate_ip_pool(pool, accepted.tenants, &mut diagnostics);
-            vec![Action::PutPool(put)]
+            let put = pool::translate_ip_pool(pool, accepted.tenants.clone(), &mut diagnostics);
+            vec![pool::declare_pool(object, put, accepted, &mut diagnostics)]
         }
         Object::ExternalIpPool(pool) => {
             let mut put = pool::translate_external_ip_pool(pool, &mut diagnostics);
-            put.tenants = pool::parse_tenants(&pool.metadata, accepted.tenants, &mut diagnostics);
-            vec![Action::PutPool(put)]
+            put.tenants =
+                pool::parse_tenants(&pool.metadata, accepted.tenants.clone(), &mut diagnostics);
+            vec![pool::declare_pool(object, put, accepted, &mut diagnostics)]
         }
-        Object::Node(node) => vec![Action::PutNode(node::translate_node(
-            node,
-            &mut diagnostics,
-        ))],
+        Object::Node(node) => vec![Action::PutNode {
+            put: node::translate_node(node, &mut diagnostics),
+            addresses: node::node_ips(node),
+        }],
         Object::Pod(pod) => {
             pod::translate_pod(pod, namespace, lookup, &mut diagnostics).unwrap_or_default()
         }
@@ -261,31 +260,15 @@ pub fn translate(
         ),
         Object::Egress(egress) => {
             let put = egress::translate_egress(egress, &mut diagnostics);
-            vec![Action::PutEgress(put)]
+            let steering = parse_steering_leniently(egress).0;
+            steering::check_families(&steering, &put, lookup, &mut diagnostics);
+            let is_zonal = steering.balance == Balance::Zone;
+            vec![Action::PutEgress { put, is_zonal }]
         }
     };
 
-    let mut extension = Extension::default();
-    match (object, actions.first()) {
-        (_, Some(Action::PutPool(put))) => {
-            extension.exclude =
-                pool::parse_exclusions(object.metadata(), put, excluded, &mut diagnostics);
-            extension.options = pool::parse_options(object, &accepted_options, &mut diagnostics);
-        }
-        (Object::Node(node), _) => extension.addresses = node::node_ips(node),
-        (Object::Egress(egress), Some(Action::PutEgress(put))) => {
-            let steering = parse_steering_leniently(egress).0;
-            steering::check_families(&steering, put, lookup, &mut diagnostics);
-            extension.is_zonal = steering.balance == Balance::Zone;
-        }
-        _ => {}
-    }
-
     annotation_values::warn_of_unreported_values(object, &mut diagnostics);
-    Ok(Translated {
-        extension,
-        ..diagnostics.finish(actions)?
-    })
+    diagnostics.finish(actions)
 }
 
 /// Validates an object on its own, without its Namespace.
@@ -326,16 +309,14 @@ pub fn plan_with_existing_reservations<'a>(
         }
         match translate(Accepted::default(), object, namespace, &lookup) {
             Ok(Translated {
-                action,
-                further,
-                extension,
+                actions,
                 warnings,
                 unread,
             }) => {
                 // A file is applied whole or not at all, so the last accepted values stay.
                 problems.extend(unread);
 
-                for action in &further {
+                for action in &actions {
                     if let Action::Reserve(reserve) = action {
                         plan.declared.insert(
                             ObjectId::Reservation(reserve.id.clone()),
@@ -355,11 +336,7 @@ pub fn plan_with_existing_reservations<'a>(
                     only_in_term,
                     action,
                 };
-                let actions = action
-                    .map(|action| extension.of(action))
-                    .into_iter()
-                    .chain(further);
-                for action in actions.filter(|action| !is_unclear(action)) {
+                for action in actions.into_iter().filter(|action| !is_unclear(action)) {
                     named.extend(
                         pod::unreported_fixed_addresses(object)
                             .map(|addresses| (plan.commands.len(), addresses)),
@@ -381,7 +358,7 @@ pub fn plan_with_existing_reservations<'a>(
         .commands
         .iter()
         .filter_map(|command| match &command.action {
-            Action::PutEgress(put) | Action::Extended(Extended::ZonalEgress(put)) => Some(put),
+            Action::PutEgress { put, .. } => Some(put),
             _ => None,
         });
     plan.warnings.extend(egress::warn_of_shared_ips(egresses));
@@ -439,7 +416,7 @@ fn order_pods_after_templates(
             let spec = specs.get(id).filter(|spec| spec.wanted().contains(ordinal));
             u8::from(spec.is_some_and(|spec| named.get(&at) == Some(&spec.fixed)))
         }
-        Action::PutEgress(_) | Action::Extended(Extended::ZonalEgress(_)) => 2,
+        Action::PutEgress { .. } => 2,
         _ => 0,
     };
     let ranks: Vec<u8> = commands.iter().enumerate().map(rank).collect();

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Node};
 use holdfast_statemachine::address;
-use holdfast_statemachine::command::{CAPACITY_MAX, Extended, Kubelet, PutNode};
+use holdfast_statemachine::command::{CAPACITY_MAX, Kubelet, PutNode};
 
 use super::annotations;
 use super::uid::uid;
@@ -85,6 +85,6 @@ pub(super) fn node_ips(node: &Node) -> Vec<IpAddr> {
         .filter_map(|entry| address::parse(&entry.address).ok());
     all.collect::<BTreeSet<IpAddr>>()
         .into_iter()
-        .take(Extended::ADDRESSES_MAX)
+        .take(PutNode::ADDRESSES_MAX)
         .collect()
 }

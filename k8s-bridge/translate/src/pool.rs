@@ -6,8 +6,11 @@ use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{ExternalIpPool, IpPool, IpRange, Kind, Object, ObjectMeta, SubnetInfo};
 use holdfast_statemachine::command::{PoolOptions, PutPool, RangeSpec, Selector, Subnet, Tenants};
-use holdfast_statemachine::{Millis, PoolId, PoolKind, Range, Rejection, address, pool_spec};
+use holdfast_statemachine::{
+    Action, Millis, PoolId, PoolKind, Range, Rejection, address, pool_spec,
+};
 
+use super::accepted::Accepted;
 use super::annotations;
 use super::translated::Warning;
 use super::uid::uid;
@@ -129,9 +132,25 @@ fn build_put_pool(
     put
 }
 
+/// The action that declares a pool with the exclusions and the options of its annotations.
+pub(super) fn declare_pool(
+    pool: &Object,
+    put: PutPool,
+    accepted: Accepted,
+    diagnostics: &mut Diagnostics,
+) -> Action {
+    let exclude = parse_exclusions(pool.metadata(), &put, accepted.exclude, diagnostics);
+    let options = parse_options(pool, &accepted.options, diagnostics);
+    Action::PutPool {
+        put,
+        exclude,
+        options,
+    }
+}
+
 /// Parses the addresses that the pool must not allocate. No default is safe, because something else
 /// uses them.
-pub(super) fn parse_exclusions(
+fn parse_exclusions(
     metadata: &ObjectMeta,
     put: &PutPool,
     accepted: Option<Vec<Range>>,
@@ -248,7 +267,7 @@ fn parse_strict(metadata: &ObjectMeta, diagnostics: &mut Diagnostics) -> bool {
         .unwrap_or(false)
 }
 
-pub(super) fn parse_options(
+fn parse_options(
     pool: &Object,
     accepted: &PoolOptions,
     diagnostics: &mut Diagnostics,

@@ -1,13 +1,11 @@
-//! The result of translating one object: its action and its warnings.
+//! The result of translating one object: its actions and its warnings.
 
 use std::fmt;
-use std::net::IpAddr;
 
 use holdfast_k8s_objects::ObjectRef;
 use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_statemachine::command::{Extended, PoolOptions};
-use holdfast_statemachine::{Action, Range};
+use holdfast_statemachine::Action;
 
 /// A probable mistake in an object that is still accepted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,36 +27,17 @@ impl fmt::Display for Warning {
 /// The translation of one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Translated {
-    /// The first action, if there is any.
-    pub action: Option<Action>,
-    /// The actions that follow it, for the networks of a StatefulSet or a Pod.
-    pub further: Vec<Action>,
-    /// The fields that only an `Action::Extended` has.
-    pub extension: Extension,
+    /// The actions, in order. A StatefulSet or a Pod has one for each of its networks.
+    pub actions: Vec<Action>,
     /// Warnings for the object's author.
     pub warnings: Vec<Warning>,
     /// The invalid annotations for which the last accepted values apply.
     pub unread: Vec<FieldProblem>,
 }
 
-/// The addresses that a pool or a Node keeps from being allocated, a pool's options, and whether an
-/// Egress is zonal.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Extension {
-    pub(super) exclude: Vec<Range>,
-    pub(super) options: PoolOptions,
-    pub(super) addresses: Vec<IpAddr>,
-    pub(super) is_zonal: bool,
-}
-
-impl Extension {
-    /// Adds this extension to the object's action.
-    pub fn of(self, action: Action) -> Action {
-        match action {
-            Action::PutPool(put) => Action::pool_with_options(put, self.exclude, self.options),
-            Action::PutNode(put) => Action::node_at(put, self.addresses),
-            Action::PutEgress(put) if self.is_zonal => Action::Extended(Extended::ZonalEgress(put)),
-            action => action,
-        }
+impl Translated {
+    /// The action for the object itself, without those for its secondary networks.
+    pub fn into_first_action(self) -> Option<Action> {
+        self.actions.into_iter().next()
     }
 }

@@ -11,7 +11,7 @@ use holdfast_statemachine::{Action, Name};
 use super::annotations::{self, Fault, Site};
 use super::identity::owning_stateful_set;
 use super::labels;
-use super::translated::{Extension, Translated, Warning};
+use super::translated::{Translated, Warning};
 
 /// Collects the problems and warnings of one object, so that all of them are reported at once.
 pub(super) struct Diagnostics {
@@ -73,11 +73,8 @@ impl Diagnostics {
             ..
         } = self;
         if problems.is_empty() {
-            let mut actions = actions.into_iter();
             return Ok(Translated {
-                action: actions.next(),
-                further: actions.collect(),
-                extension: Extension::default(),
+                actions,
                 warnings,
                 unread,
             });

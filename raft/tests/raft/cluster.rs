@@ -37,7 +37,7 @@ pub fn put_node(name: &str) -> Command {
     Command {
         source: Source::Api,
         only_in_term: None,
-        action: Action::PutNode(put),
+        action: Action::from(put),
     }
 }
 

@@ -130,7 +130,7 @@ fn large_node(name: &str) -> Command {
     Command {
         source: Source::Api,
         only_in_term: None,
-        action: Action::PutNode(put),
+        action: Action::from(put),
     }
 }
 

@@ -344,7 +344,7 @@ async fn expired_deadlines_are_applied_without_a_proposal() {
         revision: None,
     };
     let commands = vec![
-        command(Action::PutPool(pool)),
+        command(Action::from(pool)),
         command(Action::Grant(grant)),
         command(Action::ReleaseGrant(release)),
     ];

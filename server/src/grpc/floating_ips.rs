@@ -413,7 +413,7 @@ mod tests {
     /// `db` has 30 ordinals, of which 20 have Pods on ten Nodes. `web-0` waits on `n0`, and `solo`
     /// has no StatefulSet and runs on `n1`.
     fn build_replica() -> MockReplica {
-        let Action::PutPool(pool) = external_pool("lan", "10.0.0.0/24") else {
+        let Action::PutPool { put: pool, .. } = external_pool("lan", "10.0.0.0/24") else {
             unreachable!("it puts a pool");
         };
         let options = PoolOptions {
@@ -423,7 +423,11 @@ mod tests {
         let raise = holdfast_statemachine::command::RaiseRules { to: rules::NEWEST };
         let mut actions = vec![
             Action::RaiseRules(raise),
-            Action::pool_with_options(pool, Vec::new(), options),
+            Action::PutPool {
+                put: pool,
+                exclude: Vec::new(),
+                options,
+            },
             reserve(&build_set_id("db").name, 30, "lan"),
             reserve(&build_set_id("web").name, 1, "missing"),
         ];

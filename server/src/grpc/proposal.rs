@@ -117,7 +117,7 @@ pub fn parse_commands(request: v1::ExtendedProposeRequest) -> Result<Vec<Command
 /// already has such a name can still be deleted.
 fn reject_reserved_node_names(actions: &[Action]) -> Result<(), Invalid> {
     for (index, action) in actions.iter().enumerate() {
-        if let Action::PutNode(put) = &*action.plain()
+        if let Action::PutNode { put, .. } = action
             && is_long_lease_name(&put.name)
         {
             return Err(Invalid::new(
@@ -150,11 +150,11 @@ fn infer_pool_kind(ledger: &Ledger, names: &[String]) -> PoolKind {
 /// yet.
 fn requires_import(action: &Action) -> bool {
     matches!(
-        *action.plain(),
+        action,
         Action::Reserve(_)
             | Action::Grant(_)
             | Action::Float(_)
-            | Action::PutEgress(_)
+            | Action::PutEgress { .. }
             | Action::ReleaseRetained(_)
     )
 }

@@ -1,7 +1,7 @@
 //! Converts command results, pending reasons and address holders to protobuf messages.
 
 use holdfast_api::{escape, v1};
-use holdfast_statemachine::command::{Extended, ObjectId, Owner, OwnerRef};
+use holdfast_statemachine::command::{ObjectId, Owner, OwnerRef};
 use holdfast_statemachine::outcome::{Granted, Move, Note, PoolRoom};
 use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::row::{Holder, PoolId};
@@ -342,17 +342,10 @@ fn result_label(action: &Action, is_new: bool, outcome: &Outcome) -> &'static st
 /// The object that an action declares.
 pub fn declared(action: &Action) -> Option<ObjectId> {
     Some(match action {
-        Action::PutPool(it)
-        | Action::Extended(
-            Extended::Pool { put: it, .. } | Extended::PoolWithOptions { put: it, .. },
-        ) => ObjectId::Pool(it.pool.clone()),
-        Action::Reserve(it) => ObjectId::Reservation(it.id.clone()),
-        Action::PutEgress(it) | Action::Extended(Extended::ZonalEgress(it)) => {
-            ObjectId::Egress(it.name.clone())
-        }
-        Action::PutNode(it) | Action::Extended(Extended::Node { put: it, .. }) => {
-            ObjectId::Node(it.name.clone())
-        }
+        Action::PutPool { put, .. } => ObjectId::Pool(put.pool.clone()),
+        Action::Reserve(reserve) => ObjectId::Reservation(reserve.id.clone()),
+        Action::PutEgress { put, .. } => ObjectId::Egress(put.name.clone()),
+        Action::PutNode { put, .. } => ObjectId::Node(put.name.clone()),
         _ => return None,
     })
 }

@@ -4,9 +4,9 @@ use holdfast_api::v1;
 use holdfast_k8s_objects::crds::RANGES_MAX;
 use holdfast_k8s_translate::{annotations, check_egress_limits, duration};
 use holdfast_statemachine::command::{
-    Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Extended, Fence, Gone,
-    Grant, Kubelet, ObjectId, Operator, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode,
-    PutPool, PutSettings, RangeSpec, Rebalance, ReleaseGrant, ReleaseReservation, ReleaseRetained,
+    Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Fence, Gone, Grant,
+    Kubelet, ObjectId, Operator, Owner, OwnerRef, Pin, PodOwner, PutEgress, PutNode, PutPool,
+    PutSettings, RangeSpec, Rebalance, ReleaseGrant, ReleaseReservation, ReleaseRetained,
     Requirement, ReservationId, Reserve, ReserveSpec, Retention, Selector, Subnet, Sweep, Tenants,
     Undrain, Unpin,
 };
@@ -19,7 +19,7 @@ use super::message::Wire;
 use super::words::retention;
 
 /// A ledger type and its message, which have the same fields. A field is read as its type says, or
-/// by a function. The fields after `+` are those of an [`Extended`] command.
+/// by a function. The field after `+` is one that the [`Action`] has beside the type.
 macro_rules! mirrored {
     ($($ours:ident = $theirs:ty { $($field:ident $(by $read:expr)?),* } $(+ $extra:ident)?)*) => { $(
         impl Wire for $ours {
@@ -75,7 +75,15 @@ macro_rules! actions {
             fn to_message(&self) -> v1::Command {
                 let action = match self {
                     $(Action::$action(it) => Some(v1::command::Action::$action(it.to_message())),)*
-                    Action::Extended(it) => Some(encode_extended(it)),
+                    Action::PutPool { put, exclude, options } => Some(encode_pool(put, exclude, options)),
+                    Action::PutNode { put, addresses } => {
+                        let put = v1::PutNode { addresses: addresses.to_message(), ..put.to_message() };
+                        Some(v1::command::Action::PutNode(put))
+                    }
+                    Action::PutEgress { put, is_zonal } => {
+                        let put = v1::PutEgress { zonal: *is_zonal, ..put.to_message() };
+                        Some(v1::command::Action::PutEgress(put))
+                    }
                     Action::ReleaseSetAside(addresses) => {
                         let release = v1::ReleaseSetAside { addresses: addresses.to_message() };
                         Some(v1::command::Action::ReleaseSetAside(release))
@@ -93,11 +101,9 @@ macro_rules! actions {
 
             fn from_message(message: v1::Command) -> Result<Action, Invalid> {
                 match required("action", message.action)? {
-                    v1::command::Action::PutPool(it) if !it.exclude.is_empty() => parse_pool(it, PoolOptions::default()).within("put_pool"),
-                    v1::command::Action::PutNode(it) if !it.addresses.is_empty() => parse_node_with_addresses(it).within("put_node"),
-                    v1::command::Action::PutEgress(it) if it.zonal => {
-                        Wire::from_message(it).within("put_egress").map(Extended::ZonalEgress).map(Action::Extended)
-                    }
+                    v1::command::Action::PutPool(put) => parse_pool(put, PoolOptions::default()).within("put_pool"),
+                    v1::command::Action::PutNode(put) => parse_node(put).within("put_node"),
+                    v1::command::Action::PutEgress(put) => parse_egress(put).within("put_egress"),
                     v1::command::Action::PutPoolWithOptions(it) => parse_pool_with_options(it).within("put_pool_with_options"),
                     v1::command::Action::PutAllocationOrder(it) => {
                         Wire::from_message(it.order).within("put_allocation_order.order").map(Action::PutAllocationOrder)
@@ -114,9 +120,9 @@ macro_rules! actions {
 }
 
 actions! {
-    PutPool = "put_pool", DeletePool = "delete_pool", Reserve = "reserve", ReleaseReservation = "release_reservation",
-    Grant = "grant", ReleaseGrant = "release_grant", PutEgress = "put_egress", DeleteEgress = "delete_egress",
-    PutNode = "put_node", DeleteNode = "delete_node", Drain = "drain", Undrain = "undrain",
+    DeletePool = "delete_pool", Reserve = "reserve", ReleaseReservation = "release_reservation",
+    Grant = "grant", ReleaseGrant = "release_grant", DeleteEgress = "delete_egress",
+    DeleteNode = "delete_node", Drain = "drain", Undrain = "undrain",
     Pin = "pin", Unpin = "unpin", Rebalance = "rebalance", PutSettings = "put_settings", Sweep = "sweep",
     Fence = "fence",
     ReleaseRetained = "release_retained"
@@ -169,38 +175,24 @@ impl Wire for AllocationOrder {
     }
 }
 
-fn encode_pool(put: &PutPool, exclude: &[Range]) -> v1::PutPool {
+fn encode_pool(put: &PutPool, exclude: &[Range], options: &PoolOptions) -> v1::command::Action {
     let exclude = exclude
         .iter()
         .map(|range| format!("{}-{}", range.first(), range.last()))
         .collect();
-    v1::PutPool {
+    let put = v1::PutPool {
         exclude,
         ..put.to_message()
-    }
-}
+    };
 
-fn encode_extended(extended: &Extended) -> v1::command::Action {
-    match extended {
-        Extended::Pool { put, exclude } => v1::command::Action::PutPool(encode_pool(put, exclude)),
-        Extended::PoolWithOptions {
-            put,
-            exclude,
-            options,
-        } => v1::command::Action::PutPoolWithOptions(v1::PutPoolWithOptions {
-            put: Some(encode_pool(put, exclude)),
-            allocation_order: options.allocation_order.to_message(),
-            floating: options.is_floating,
-        }),
-        Extended::Node { put, addresses } => v1::command::Action::PutNode(v1::PutNode {
-            addresses: addresses.to_message(),
-            ..put.to_message()
-        }),
-        Extended::ZonalEgress(put) => v1::command::Action::PutEgress(v1::PutEgress {
-            zonal: true,
-            ..put.to_message()
-        }),
+    if options.is_default() {
+        return v1::command::Action::PutPool(put);
     }
+    v1::command::Action::PutPoolWithOptions(v1::PutPoolWithOptions {
+        put: Some(put),
+        allocation_order: options.allocation_order.to_message(),
+        floating: options.is_floating,
+    })
 }
 
 fn parse_pool(message: v1::PutPool, options: PoolOptions) -> Result<Action, Invalid> {
@@ -210,11 +202,11 @@ fn parse_pool(message: v1::PutPool, options: PoolOptions) -> Result<Action, Inva
         annotations::exclude(&message.exclude.join(","))
             .map_err(|fault| Invalid::new("exclude", fault.value, fault.allowed))?
     };
-    Ok(Action::pool_with_options(
-        PutPool::from_message(message)?,
+    Ok(Action::PutPool {
+        put: PutPool::from_message(message)?,
         exclude,
         options,
-    ))
+    })
 }
 
 fn parse_pool_with_options(message: v1::PutPoolWithOptions) -> Result<Action, Invalid> {
@@ -227,10 +219,19 @@ fn parse_pool_with_options(message: v1::PutPoolWithOptions) -> Result<Action, In
     parse_pool(required("put", message.put)?, options).within("put")
 }
 
-fn parse_node_with_addresses(mut message: v1::PutNode) -> Result<Action, Invalid> {
+fn parse_node(mut message: v1::PutNode) -> Result<Action, Invalid> {
     let addresses =
         Wire::from_message(std::mem::take(&mut message.addresses)).within("addresses")?;
-    Ok(Action::node_at(PutNode::from_message(message)?, addresses))
+    Ok(Action::PutNode {
+        put: PutNode::from_message(message)?,
+        addresses,
+    })
+}
+
+fn parse_egress(message: v1::PutEgress) -> Result<Action, Invalid> {
+    let is_zonal = message.zonal;
+    let put = PutEgress::from_message(message)?;
+    Ok(Action::PutEgress { put, is_zonal })
 }
 
 fn parse_egress_rest(rest: String) -> Result<Name, Invalid> {

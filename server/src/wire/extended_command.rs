@@ -2,7 +2,7 @@
 
 use holdfast_api::v1;
 use holdfast_k8s_translate::duration;
-use holdfast_statemachine::command::{Extended, Owner, PeerSource};
+use holdfast_statemachine::command::{Owner, PeerSource};
 use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::set_aside::PodIdentity;
 use holdfast_statemachine::{Action, Name};
@@ -21,7 +21,7 @@ pub fn encode_command(action: &Action) -> v1::ExtendedCommand {
     }
 
     message.command = Some(action.to_message());
-    if let Action::Extended(Extended::PoolWithOptions { options, .. }) = action
+    if let Action::PutPool { options, .. } = action
         && options.peer_source != PeerSource::default()
     {
         options
@@ -49,27 +49,18 @@ pub fn parse_command(message: v1::ExtendedCommand) -> Result<Action, Invalid> {
     add_peer_source(action, &message.peer_source)
 }
 
-fn add_peer_source(action: Action, text: &str) -> Result<Action, Invalid> {
+fn add_peer_source(mut action: Action, text: &str) -> Result<Action, Invalid> {
     let invalid = |allowed| Invalid::new("peer_source", text, allowed);
     let peer_source = [PeerSource::PodIp, PeerSource::FloatingIp]
         .into_iter()
         .find(|source| source.name() == text)
         .ok_or_else(|| invalid("pod-ip or floating-ip"))?;
 
-    // A pool whose other options are the defaults has been parsed as a simpler command.
-    let (put, exclude, mut options) = match action {
-        Action::PutPool(put) => (put, Vec::new(), <_>::default()),
-        Action::Extended(Extended::Pool { put, exclude }) => (put, exclude, <_>::default()),
-        Action::Extended(Extended::PoolWithOptions {
-            put,
-            exclude,
-            options,
-        }) => (put, exclude, options),
-        _ => return Err(invalid("empty, unless the command declares a pool")),
+    let Action::PutPool { options, .. } = &mut action else {
+        return Err(invalid("empty, unless the command declares a pool"));
     };
-
     options.peer_source = peer_source;
-    Ok(Action::pool_with_options(put, exclude, options))
+    Ok(action)
 }
 
 fn encode_float(float: &Float) -> v1::PutFloatingPod {

@@ -121,7 +121,7 @@ mod any_action {
         )
             .prop_map(
                 |(pool, uid, ranges, subnet, node_selector, (cool_down, strict), tenants)| {
-                    Action::PutPool(PutPool {
+                    Action::from(PutPool {
                         pool,
                         uid,
                         ranges,
@@ -234,11 +234,7 @@ mod any_action {
                     items,
                     rest,
                 };
-                if is_zonal {
-                    Action::Extended(Extended::ZonalEgress(put))
-                } else {
-                    Action::PutEgress(put)
-                }
+                Action::PutEgress { put, is_zonal }
             })
             .boxed()
     }
@@ -342,7 +338,7 @@ mod any_action {
             kubelet,
         );
         let put_node = put_node.prop_map(|(name, uid, labels, (ready, capacity), kubelet)| {
-            Action::PutNode(PutNode {
+            Action::from(PutNode {
                 name,
                 uid,
                 labels,

@@ -9,7 +9,7 @@ use super::rejections::malformed;
 use super::{Ledger, grants};
 use crate::adopt::{Adopt, AdoptItem, AdoptedBy};
 use crate::change::Event;
-use crate::command::{Extended, Grant, Owner, PodOwner, PutSettings, Retention};
+use crate::command::{Grant, Owner, PodOwner, PutSettings, Retention};
 use crate::conflict::{Conflict, ConflictReason};
 use crate::entry::Action;
 use crate::holder::Holder;
@@ -72,8 +72,7 @@ impl Ledger {
         match action {
             Action::Reserve(_)
             | Action::Grant(_)
-            | Action::PutEgress(_)
-            | Action::Extended(Extended::ZonalEgress(_))
+            | Action::PutEgress { .. }
             | Action::ReleaseRetained(_)
             | Action::Attach(_)
             | Action::AttachClaim(_)
@@ -124,8 +123,7 @@ impl Ledger {
             | Action::AttachClaim(_)
             | Action::AttachRetained(_)
             | Action::Detach(_) => ("holdfast-ipam", "antrea-agent allocates Pod IPs"),
-            Action::SetAside(_)
-            | Action::SetAsideFor(..)
+            Action::SetAside(..)
             | Action::Confirm(_)
             | Action::PutAllocationOrder(_)
             | Action::Adopt(Adopt::Reopen)

@@ -76,11 +76,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::change::{Cause, Change, Event};
-use crate::command::{Extended, ReservationId};
+use crate::command::ReservationId;
 use crate::entry::{Action, Command, Entry};
 use crate::object::Source;
 use crate::outcome::{Note, Outcome, Rejection};
-use crate::row::{Clock, DisplacedRow, PoolOptions, RememberedRow, SetAsideReason};
+use crate::row::{Clock, DisplacedRow, RememberedRow};
 use crate::rules::{self, Rules};
 use crate::scheduler::Scheduler;
 use crate::settings::Policy;
@@ -393,7 +393,7 @@ impl Ledger {
         if self.now.revision != before.revision {
             self.run_pending_work();
         }
-        self.fill_outcome(&command.action.plain(), changes, &mut outcome);
+        self.fill_outcome(&command.action, changes, &mut outcome);
         outcome.revision = self.now.revision;
         outcome.changed = self.now.revision != before.revision;
         Ok(outcome)
@@ -403,18 +403,20 @@ impl Ledger {
     fn dispatch_action(&mut self, source: &Source, action: &Action) -> Result<Outcome, Rejection> {
         self.check_action_allowed(action)?;
         match action {
-            Action::PutPool(put) => {
-                self.put_extended_pool(source, put, &[], &PoolOptions::default())
-            }
+            Action::PutPool {
+                put,
+                exclude,
+                options,
+            } => self.declare_pool(source, put, exclude, options),
             Action::DeletePool(delete) => self.delete_pool(source, delete),
             Action::Reserve(reserve) => self.reserve(source, reserve),
             Action::ReleaseReservation(release) => self.release_reservation(source, release),
             Action::ReleaseRetained(release) => self.release_retained(release),
             Action::Grant(grant) => self.grant_and_record_running(source, grant),
             Action::ReleaseGrant(release) => self.release_grant(source, release),
-            Action::PutEgress(put) => self.put_egress(source, put, false),
+            Action::PutEgress { put, is_zonal } => self.put_egress(source, put, *is_zonal),
             Action::DeleteEgress(delete) => self.delete_egress(source, delete),
-            Action::PutNode(put) => self.put_node_with_addresses(source, put, &[]),
+            Action::PutNode { put, addresses } => self.declare_node(source, put, addresses),
             Action::DeleteNode(delete) => self.delete_node(source, delete),
             Action::Drain(drain) => self.drain(drain),
             Action::Undrain(undrain) => self.undrain(undrain),
@@ -437,21 +439,8 @@ impl Ledger {
             Action::PutWitnesses(put) => self.put_witnesses(put),
             Action::PutExclusions(put) => self.put_exclusions(put),
             Action::PutPorts(put) => self.put_ports(put),
-            Action::Extended(Extended::Pool { put, exclude }) => {
-                self.put_extended_pool(source, put, exclude, &PoolOptions::default())
-            }
-            Action::Extended(Extended::PoolWithOptions {
-                put,
-                exclude,
-                options,
-            }) => self.put_extended_pool(source, put, exclude, options),
-            Action::Extended(Extended::Node { put, addresses }) => {
-                self.put_node_with_addresses(source, put, addresses)
-            }
-            Action::Extended(Extended::ZonalEgress(put)) => self.put_egress(source, put, true),
             Action::Decline(decline) => self.handle_address_conflict(decline),
-            Action::SetAside(items) => self.set_addresses_aside(items, SetAsideReason::Unknown),
-            Action::SetAsideFor(reason, items) => self.set_addresses_aside(items, *reason),
+            Action::SetAside(reason, items) => self.set_addresses_aside(items, *reason),
             Action::Confirm(addresses) => self.confirm_addresses(addresses),
             Action::PutAllocationOrder(order) => Ok(self.put_allocation_order(*order)),
             Action::ReleaseSetAside(addresses) => self.release_set_aside(addresses),

@@ -21,7 +21,7 @@ impl Ledger {
         outcome.notes.extend(self.notes_on_addresses(action));
 
         match action {
-            Action::PutPool(put) => {
+            Action::PutPool { put, .. } => {
                 let waiting = self
                     .tables()
                     .pools()
@@ -53,7 +53,7 @@ impl Ledger {
                 }
                 outcome.waiting.extend(self.recorded_waiting(id));
             }
-            Action::PutEgress(put) => {
+            Action::PutEgress { put, .. } => {
                 let items = self
                     .tables()
                     .egresses()
@@ -82,7 +82,9 @@ impl Ledger {
             {
                 Some(Some(*ordinal))
             }
-            (Action::PutEgress(put), Holder::Egress { name }) if *name == put.name => Some(None),
+            (Action::PutEgress { put, .. }, Holder::Egress { name }) if *name == put.name => {
+                Some(None)
+            }
             _ => None,
         };
         let changes = |family| {
@@ -109,7 +111,7 @@ impl Ledger {
     fn notes_on_addresses(&self, action: &Action) -> Vec<Note> {
         let of_object = |owner: &OwnerKey| match (action, owner) {
             (Action::Reserve(reserve), OwnerKey::Reservation(id)) => *id == reserve.id,
-            (Action::PutEgress(put), OwnerKey::Egress(name)) => *name == put.name,
+            (Action::PutEgress { put, .. }, OwnerKey::Egress(name)) => *name == put.name,
             (Action::Grant(grant), owner) => {
                 OwnerKey::from_holder(&grant.owner.holder(&Source::Api)) == *owner
             }

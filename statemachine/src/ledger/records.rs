@@ -10,7 +10,7 @@ use crate::row::{CoolingRow, DisplacedRow, Holder};
 use crate::set_aside::SetAside;
 use crate::{Name, PoolId};
 
-/// The outcome for one item of a `SetAsideFor` with the reason `Record`.
+/// The outcome for one item of a `SetAside` with the reason `Record`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordVerdict {
     /// It sets the address aside.

@@ -10,7 +10,7 @@ use super::derived::waiters::Condition;
 use super::rejections::check_at_most;
 use crate::address_user::{AddressUser, NamedAddresses, UserKind, Withhold};
 use crate::change::Event;
-use crate::command::{Extended, Grant, Owner, PodOwner, PutNode, PutPool};
+use crate::command::{Grant, Owner, PodOwner, PutNode, PutPool};
 use crate::free_space::FreeSpace;
 use crate::holder::Holder;
 use crate::object::{ObjectId, PoolId, Source};
@@ -209,10 +209,7 @@ impl Ledger {
     pub fn list_held_withheld(&self, action: &Action) -> Vec<(IpAddr, Holder, Withheld)> {
         let tables = self.tables();
         let addresses: BTreeSet<IpAddr> = match action {
-            Action::PutPool(put)
-            | Action::Extended(
-                Extended::Pool { put, .. } | Extended::PoolWithOptions { put, .. },
-            ) => {
+            Action::PutPool { put, .. } => {
                 let held = self
                     .list_withheld(&put.pool)
                     .flat_map(|range| tables.grants().range(range.first()..=range.last()));
@@ -223,7 +220,7 @@ impl Ledger {
                     .take(WITHHELD_NOTES_MAX)
                     .collect()
             }
-            Action::PutNode(put) | Action::Extended(Extended::Node { put, .. }) => tables
+            Action::PutNode { put, .. } => tables
                 .node_addresses()
                 .get(&put.name)
                 .into_iter()
@@ -255,14 +252,14 @@ impl Ledger {
     }
 
     /// Declares a pool, and replaces its excluded ranges and its options: R25.6, R25.7, R28.2.
-    pub(super) fn put_extended_pool(
+    pub(super) fn declare_pool(
         &mut self,
         source: &Source,
         put: &PutPool,
         exclude: &[Range],
         options: &PoolOptions,
     ) -> Result<Outcome, Rejection> {
-        check_at_most("exclude", exclude.len(), Extended::EXCLUDE_MAX, "ranges")?;
+        check_at_most("exclude", exclude.len(), PutPool::EXCLUDE_MAX, "ranges")?;
         let revision = self.now.revision;
         let outcome = self.put_pool(source, put)?;
 
@@ -309,7 +306,7 @@ impl Ledger {
     }
 
     /// Declares a Node, and replaces its own addresses: R25.6, R25.7.
-    pub(super) fn put_node_with_addresses(
+    pub(super) fn declare_node(
         &mut self,
         source: &Source,
         put: &PutNode,
@@ -318,7 +315,7 @@ impl Ledger {
         check_at_most(
             "addresses",
             addresses.len(),
-            Extended::ADDRESSES_MAX,
+            PutNode::ADDRESSES_MAX,
             "addresses",
         )?;
 

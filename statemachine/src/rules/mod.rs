@@ -21,7 +21,6 @@ pub use self::replay::{empty_entry_takes_any_time, notes_time_in_doubt};
 pub use crate::Rules;
 use crate::address_user::UserKind;
 use crate::adopt::Adopt;
-use crate::command::Extended;
 use crate::entry::{Action, Command};
 use crate::outcome::Rejection;
 use crate::set_aside::SetAsideReason;
@@ -79,10 +78,10 @@ pub fn gate(action: &Action, in_force: Rules) -> Result<(), Rejection> {
         return Ok(());
     }
     let what = match action {
-        Action::Extended(Extended::Pool { .. }) => "PutPool with exclusions",
-        Action::Extended(Extended::Node { .. }) => "PutNode with addresses",
-        Action::Extended(Extended::ZonalEgress(_)) => "PutEgress with zones",
-        Action::Extended(Extended::PoolWithOptions { .. }) => "PutPool with options",
+        Action::PutPool { options, .. } if !options.is_default() => "PutPool with options",
+        Action::PutPool { exclude, .. } if !exclude.is_empty() => "PutPool with exclusions",
+        Action::PutNode { addresses, .. } if !addresses.is_empty() => "PutNode with addresses",
+        Action::PutEgress { is_zonal: true, .. } => "PutEgress with zones",
         Action::Reserve(_) => "a floating reservation",
         _ => action.name(),
     };
@@ -119,15 +118,16 @@ impl Action {
     fn name_and_version(&self) -> (&'static str, Rules) {
         match self {
             Action::PutAllocationOrder(_) => ("PutAllocationOrder", 5),
-            Action::Extended(Extended::PoolWithOptions { options, .. }) => {
+            Action::PutPool { options, .. } if !options.is_default() => {
                 ("PutPool", options.cluster_version())
             }
             #[cfg(feature = "next-rules")]
-            Action::SetAsideFor(SetAsideReason::Remark, _) => ("Remark", 8),
-            Action::SetAsideFor(SetAsideReason::Quarantine, _) => ("SetAside", 7),
+            Action::SetAside(SetAsideReason::Remark, _) => ("Remark", 8),
+            Action::SetAside(SetAsideReason::Quarantine, _) => ("SetAside", 7),
             Action::Adopt(Adopt::AgentsReported) => ("Adopt", 7),
             Action::PutPorts(_) => ("PutPorts", 7),
-            Action::SetAsideFor(..) => ("SetAside", 5),
+            Action::SetAside(SetAsideReason::Unknown, _) => ("SetAside", 4),
+            Action::SetAside(..) => ("SetAside", 5),
             Action::Confirm(_) => ("Confirm", 5),
             Action::Float(_) => ("Float", 5),
             Action::Reserve(reserve) if reserve.id.is_floating() => ("Reserve", 5),
@@ -135,16 +135,19 @@ impl Action {
             Action::Withhold(withhold) if withhold.user.kind >= UserKind::ServiceSpec => {
                 ("Withhold", 5)
             }
+            Action::PutPool { exclude, .. } if !exclude.is_empty() => ("PutPool", 2),
+            Action::PutNode { addresses, .. } if !addresses.is_empty() => ("PutNode", 2),
+            Action::PutEgress { is_zonal: true, .. } => ("PutEgress", 2),
 
-            Action::PutPool(_) => ("PutPool", 1),
+            Action::PutPool { .. } => ("PutPool", 1),
             Action::DeletePool(_) => ("DeletePool", 1),
             Action::Reserve(_) => ("Reserve", 1),
             Action::ReleaseReservation(_) => ("ReleaseReservation", 1),
             Action::Grant(_) => ("Grant", 1),
             Action::ReleaseGrant(_) => ("ReleaseGrant", 1),
-            Action::PutEgress(_) => ("PutEgress", 1),
+            Action::PutEgress { .. } => ("PutEgress", 1),
             Action::DeleteEgress(_) => ("DeleteEgress", 1),
-            Action::PutNode(_) => ("PutNode", 1),
+            Action::PutNode { .. } => ("PutNode", 1),
             Action::DeleteNode(_) => ("DeleteNode", 1),
             Action::Drain(_) => ("Drain", 1),
             Action::Undrain(_) => ("Undrain", 1),
@@ -166,12 +169,8 @@ impl Action {
             Action::PutSessions(_) => ("PutSessions", 1),
             Action::PutWitnesses(_) => ("PutWitnesses", 2),
             Action::PutExclusions(_) => ("PutExclusions", 2),
-            Action::Extended(Extended::Pool { .. }) => ("PutPool", 2),
-            Action::Extended(Extended::Node { .. }) => ("PutNode", 2),
-            Action::Extended(Extended::ZonalEgress(_)) => ("PutEgress", 2),
             Action::Decline(_) => ("Decline", 2),
             Action::AttachClaim(_) => ("AttachClaim", 3),
-            Action::SetAside(_) => ("SetAside", 4),
             Action::ReleaseSetAside(_) => ("ReleaseSetAside", 4),
             Action::AttachRetained(_) => ("AttachRetained", 4),
             Action::RetainPod(_) => ("RetainPod", 4),

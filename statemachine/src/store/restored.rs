@@ -190,7 +190,7 @@ mod tests {
         let name = name.into();
         let uid = "u".into();
         let kubelet = Kubelet::Ready;
-        Action::PutNode(PutNode {
+        Action::from(PutNode {
             name,
             uid,
             labels,

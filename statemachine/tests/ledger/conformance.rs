@@ -265,7 +265,7 @@ fn malformed_pools<M: Machine>() {
             kind: *kind,
             name: "p".into(),
         };
-        match fixture.attempt(Action::PutPool(pool(id, subnet, texts))) {
+        match fixture.attempt(Action::from(pool(id, subnet, texts))) {
             Err(Rejection::Malformed { field, .. }) => {
                 assert!(field.starts_with(expected), "{texts:?}: {field}");
             }
@@ -276,7 +276,7 @@ fn malformed_pools<M: Machine>() {
     let mut tagged = pool(ip_pool("p"), "10.2.2.1/24", &["10.2.2.4-10.2.2.5"]);
     tagged.subnet.as_mut().expect("it has one").vlan = Some(4095);
     let refused = Fixture::<M>::new()
-        .attempt(Action::PutPool(tagged))
+        .attempt(Action::from(tagged))
         .expect_err("4094 is the last");
     assert_eq!(refused.code(), "Malformed");
 }
@@ -288,7 +288,7 @@ fn immutable_subnet<M: Machine>() {
         let put = pool(ip_pool("p"), subnet, &["1.1.1.10-1.1.1.20"]);
         assert_eq!(
             fixture
-                .attempt(Action::PutPool(put))
+                .attempt(Action::from(put))
                 .expect_err("immutable")
                 .code(),
             "Immutable"
@@ -610,10 +610,10 @@ fn three_addresses_on_three_nodes<M: Machine>() {
 fn nine_steps<M: Machine>() {
     let mut fixture = hashing::<M>(2);
     let mut actions: Vec<Action> = ["node1", "node2"]
-        .map(|name| Action::PutNode(put_node(name)))
+        .map(|name| Action::from(put_node(name)))
         .to_vec();
     for (name, created, address) in ABC {
-        actions.push(Action::PutEgress(put_egress(
+        actions.push(Action::from(put_egress(
             name,
             created,
             vec![asked_of("p", address)],
@@ -682,7 +682,7 @@ fn ring_alone<M: Machine>() {
     ] {
         let mut fixture = hashing::<M>(255);
         let actions = (0..nodes)
-            .map(|i| Action::PutNode(put_node(&format!("node-{i}"))))
+            .map(|i| Action::from(put_node(&format!("node-{i}"))))
             .collect();
         fixture.entry(actions);
         fixture.egress(put_egress("A", 1, vec![asked_of("p", "1.1.1.1")]));
@@ -779,7 +779,7 @@ fn stickiness() {
     fixture.pool(pool(external("p"), "", &["10.9.0.0/16"]));
     fixture.entry(
         (0..100)
-            .map(|i| Action::PutNode(put_node(&format!("node-{i}"))))
+            .map(|i| Action::from(put_node(&format!("node-{i}"))))
             .collect(),
     );
     for i in 0..1000 {

@@ -331,7 +331,7 @@ impl<M: Machine> Fixture<M> {
     }
 
     pub fn pool(&mut self, put: PutPool) -> Outcome {
-        self.act(Action::PutPool(put))
+        self.act(Action::from(put))
     }
 
     pub fn delete_pool(&mut self, id: PoolId) -> Outcome {
@@ -440,7 +440,7 @@ impl<M: Machine> Fixture<M> {
     }
 
     pub fn egress(&mut self, put: PutEgress) -> Outcome {
-        self.act(Action::PutEgress(put))
+        self.act(Action::from(put))
     }
 
     pub fn delete_egress(&mut self, name: &str) -> Outcome {
@@ -451,7 +451,7 @@ impl<M: Machine> Fixture<M> {
     }
 
     pub fn node(&mut self, put: PutNode) -> Outcome {
-        self.act(Action::PutNode(put))
+        self.act(Action::from(put))
     }
 
     pub fn delete_node(&mut self, name: &str) -> Outcome {

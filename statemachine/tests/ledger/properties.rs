@@ -385,12 +385,12 @@ fn previews_tell_what_happens(
 fn alike(command: &Command) -> Vec<Command> {
     let mut other = command.clone();
     match &mut other.action {
-        Action::PutPool(put) => put.uid = "other".into(),
+        Action::PutPool { put, .. } => put.uid = "other".into(),
         Action::DeletePool(delete) => delete.uid = "other".into(),
         Action::Reserve(reserve) => reserve.uid = "other".into(),
         Action::ReleaseReservation(release) => release.uid = "other".into(),
-        Action::PutEgress(put) => put.uid = "other".into(),
-        Action::PutNode(put) => put.ready = !put.ready,
+        Action::PutEgress { put, .. } => put.uid = "other".into(),
+        Action::PutNode { put, .. } => put.ready = !put.ready,
         Action::Grant(grant) => grant.pools.truncate(1),
         Action::ReleaseGrant(release) => release.revision = None,
         Action::Attach(attach) => attach.id.interface = "other".into(),
@@ -404,11 +404,11 @@ fn changes_nothing_again(command: &Command) -> bool {
     matches!(
         &command.action,
         Action::Grant(_)
-            | Action::PutPool(_)
-            | Action::PutNode(_)
+            | Action::PutPool { .. }
+            | Action::PutNode { .. }
             | Action::Reserve(_)
             | Action::ReleaseReservation(_)
-            | Action::PutEgress(_)
+            | Action::PutEgress { .. }
             | Action::ReleaseGrant(ReleaseGrant { revision: None, .. })
             | Action::DeletePool(_)
             | Action::DeleteEgress(_)
@@ -424,7 +424,6 @@ fn changes_nothing_again(command: &Command) -> bool {
             | Action::PutWitnesses(_)
             | Action::PutExclusions(_)
             | Action::PutPorts(_)
-            | Action::Extended(_)
             | Action::Attach(_)
             | Action::AttachClaim(_)
             | Action::AttachRetained(_)

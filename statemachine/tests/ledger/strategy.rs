@@ -73,7 +73,7 @@ pub fn entries(steps: &[Step]) -> Vec<Entry> {
 pub fn resolved(entry: &Entry, rows: &BTreeMap<Key, Row>) -> Entry {
     let mut entry = entry.clone();
     for command in &mut entry.commands {
-        if let Action::SetAside(items) | Action::SetAsideFor(_, items) = &mut command.action {
+        if let Action::SetAside(_, items) = &mut command.action {
             returning::resolve_holders(items, rows);
         }
         let Action::ReleaseGrant(ReleaseGrant {
@@ -484,7 +484,7 @@ fn put_pool() -> BoxedStrategy<Action> {
                     kind,
                     name: name.into(),
                 };
-                Action::PutPool(PutPool {
+                Action::from(PutPool {
                     pool,
                     uid,
                     ranges,
@@ -746,7 +746,7 @@ fn put_egress() -> BoxedStrategy<Action> {
     let rest = one_of(&["", "", "", "{}"]);
     (egress(), uid(), created, any::<bool>(), items, rest)
         .prop_map(|(name, uid, created, plural, items, rest)| {
-            Action::PutEgress(PutEgress {
+            Action::from(PutEgress {
                 name,
                 uid,
                 created,
@@ -787,7 +787,7 @@ fn put_node() -> BoxedStrategy<Action> {
             labels.insert("zone".into(), zone.into());
             labels.insert("topology.kubernetes.io/zone".into(), zone.into());
             labels.extend(os.map(|os| ("kubernetes.io/os".into(), os.into())));
-            Action::PutNode(PutNode {
+            Action::from(PutNode {
                 name,
                 uid,
                 labels,
@@ -928,7 +928,7 @@ fn adopted_egress() -> BoxedStrategy<AdoptItem> {
     let placed = vec((external_address(), node()), 0..3);
     (put_egress(), vec(external_address(), 0..3), placed)
         .prop_map(|(put, chosen, placed)| {
-            let Action::PutEgress(put) = put else {
+            let Action::PutEgress { put, .. } = put else {
                 unreachable!("it declares an Egress")
             };
             AdoptItem::Egress {

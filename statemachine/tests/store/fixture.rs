@@ -58,7 +58,7 @@ pub fn put_pool(kind: PoolKind, n: u8) -> Action {
         prefix_length: 24,
         vlan: None,
     };
-    Action::PutPool(PutPool {
+    Action::from(PutPool {
         pool: PoolId {
             kind,
             name: text("pool-", n),
@@ -94,7 +94,7 @@ pub fn release(owner: &str) -> Action {
 }
 
 pub fn put_node(n: u8, ready: bool) -> Action {
-    Action::PutNode(PutNode {
+    Action::from(PutNode {
         name: text("node-", n),
         uid: name("node"),
         labels: BTreeMap::new(),
@@ -105,7 +105,7 @@ pub fn put_node(n: u8, ready: bool) -> Action {
 }
 
 pub fn put_egress(n: u8) -> Action {
-    Action::PutEgress(PutEgress {
+    Action::from(PutEgress {
         name: text("egress-", n),
         uid: name("egress"),
         created: None,

@@ -81,7 +81,7 @@ fn history_lists_the_holders_of_an_address() {
 fn a_later_page_has_the_same_intervals_as_the_whole_history_however_late_they_end() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    let Action::PutEgress(egress) = put_egress(0) else {
+    let Action::PutEgress { put: egress, .. } = put_egress(0) else {
         unreachable!("it puts an Egress");
     };
     let delete = Action::DeleteEgress(DeleteEgress {

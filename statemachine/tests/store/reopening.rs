@@ -154,7 +154,7 @@ fn long_rows_are_kept_whole() {
             let first = std::net::Ipv4Addr::from(0x0a00_0000 + 8 * n);
             RangeSpec::StartEnd(name(&first.to_string()), name(&first.to_string()))
         };
-        Action::PutPool(PutPool {
+        Action::from(PutPool {
             pool: pool_id(PoolKind::ExternalIpPool, "large"),
             uid: name("uid"),
             tenants: Tenants::default(),

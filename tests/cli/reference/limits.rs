@@ -8,7 +8,7 @@ use holdfast_k8s_status as status;
 use holdfast_k8s_translate::{annotations, duration};
 use holdfast_server::grpc::LEASE_MAX;
 use holdfast_statemachine::attachment::AttachmentRow;
-use holdfast_statemachine::command::{CAPACITY_MAX, Extended, ReserveSpec};
+use holdfast_statemachine::command::{CAPACITY_MAX, PutPool, ReserveSpec};
 use holdfast_statemachine::row::Settings;
 
 use super::{assert_page, code, read, table};
@@ -95,7 +95,7 @@ fn the_page_is_current() {
         ),
         (
             "Items in `holdfast.dev/exclude`",
-            grouped(Extended::EXCLUDE_MAX),
+            grouped(PutPool::EXCLUDE_MAX),
         ),
         (
             "Remembered IPs of a Namespace, or of all Egresses; the oldest are forgotten first",

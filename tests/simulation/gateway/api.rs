@@ -256,7 +256,11 @@ impl Api {
             ..PoolOptions::default()
         };
 
-        let mut actions = vec![Action::pool_with_options(pool(), Vec::new(), options)];
+        let mut actions = vec![Action::PutPool {
+            put: pool(),
+            exclude: Vec::new(),
+            options,
+        }];
         for (name, row) in tables
             .nodes()
             .iter()
@@ -282,7 +286,7 @@ impl Api {
             };
             let uid = it.uid.to_string().into();
             let ready = !it.is_out_of_service;
-            actions.push(Action::PutNode(PutNode {
+            actions.push(Action::from(PutNode {
                 name,
                 uid,
                 labels,
@@ -302,7 +306,7 @@ impl Api {
             }));
         }
         if tables.adoption().is_some_and(|it| it.complete) {
-            actions.extend((0..IPS).map(|ip| Action::PutEgress(self.put_egress(ip))));
+            actions.extend((0..IPS).map(|ip| Action::from(self.put_egress(ip))));
             actions.extend(self.floating.build_commands(ledger));
             return actions;
         }

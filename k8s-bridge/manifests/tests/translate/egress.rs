@@ -1,6 +1,6 @@
 //! Tests of the single-IP and multi-IP forms of an Egress.
 
-use holdfast_statemachine::command::{EgressItem, Extended};
+use holdfast_statemachine::command::EgressItem;
 
 use super::*;
 
@@ -230,7 +230,7 @@ fn only_the_balance_zone_changes_the_placement() {
     let is_zonal = |annotations: &str| {
         matches!(
             actions(&annotated(annotations))[..],
-            [Action::Extended(Extended::ZonalEgress(_))]
+            [Action::PutEgress { is_zonal: true, .. }]
         )
     };
     assert_eq!(

@@ -57,9 +57,9 @@ fn the_examples_show_what_their_comments_say() {
     let mut egresses = BTreeMap::<String, PutEgress>::new();
     for command in plan.commands {
         match command.action {
-            Action::PutNode(put) => drop(nodes.insert(put.name.to_string(), put)),
+            Action::PutNode { put, .. } => drop(nodes.insert(put.name.to_string(), put)),
             Action::Reserve(reserve) => drop(sets.insert(reserve.id.to_string(), reserve)),
-            Action::PutEgress(put) => drop(egresses.insert(put.name.to_string(), put)),
+            Action::PutEgress { put, .. } => drop(egresses.insert(put.name.to_string(), put)),
             _ => {}
         }
     }

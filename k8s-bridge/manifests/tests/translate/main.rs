@@ -59,15 +59,11 @@ fn problems(yaml: &str) -> Vec<String> {
 }
 
 macro_rules! only {
-    ($name:ident, $variant:ident, $type:ty) => {
+    ($name:ident, $type:ty, $pattern:pat => $payload:expr) => {
         fn $name(yaml: &str) -> $type {
-            let plain = actions(yaml).into_iter().map(|a| a.plain().into_owned());
-            let mut found = plain.filter_map(|a| {
-                if let Action::$variant(it) = a {
-                    Some(it)
-                } else {
-                    None
-                }
+            let mut found = actions(yaml).into_iter().filter_map(|action| match action {
+                $pattern => Some($payload),
+                _ => None,
             });
             let one = found.next().expect("there is one");
             assert_eq!(found.next(), None, "there is but one");
@@ -75,10 +71,10 @@ macro_rules! only {
         }
     };
 }
-only!(put_pool, PutPool, PutPool);
-only!(put_node, PutNode, PutNode);
-only!(put_egress, PutEgress, PutEgress);
-only!(reserve, Reserve, Reserve);
+only!(put_pool, PutPool, Action::PutPool { put, .. } => put);
+only!(put_node, PutNode, Action::PutNode { put, .. } => put);
+only!(put_egress, PutEgress, Action::PutEgress { put, .. } => put);
+only!(reserve, Reserve, Action::Reserve(reserve) => reserve);
 
 fn names(names: &[&str]) -> Vec<Name> {
     names.iter().map(|name| Name::from(*name)).collect()

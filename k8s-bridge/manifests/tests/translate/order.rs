@@ -11,14 +11,14 @@ use super::*;
 
 fn describe_action(action: &Action) -> String {
     match action {
-        Action::PutPool(put) => format!("put {}", put.pool),
-        Action::PutNode(put) => format!("put Node {}", put.name),
+        Action::PutPool { put, .. } => format!("put {}", put.pool),
+        Action::PutNode { put, .. } => format!("put Node {}", put.name),
         Action::Grant(grant) => match &grant.owner {
             holdfast_statemachine::command::Owner::Pod(pod) => format!("bind {}", pod.name),
             other @ holdfast_statemachine::command::Owner::Named { .. } => format!("{other:?}"),
         },
         Action::Reserve(reserve) => format!("reserve {}", reserve.id),
-        Action::PutEgress(put) => format!("put Egress {}", put.name),
+        Action::PutEgress { put, .. } => format!("put Egress {}", put.name),
         other => format!("{other:?}"),
     }
 }
@@ -208,7 +208,7 @@ fn pod_grants_and_adopted_reservations_are_pruned_too() {
     );
     let mut commands = plan_of(&pool.replacen("name: pool", "name: p", 1)).commands;
     let pool = match &commands[0].action {
-        Action::PutPool(put) => put.pool.clone(),
+        Action::PutPool { put, .. } => put.pool.clone(),
         other => panic!("{other:?}"),
     };
     let id = ReservationId {

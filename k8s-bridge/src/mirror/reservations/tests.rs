@@ -167,7 +167,7 @@ fn asked(kind: Kind, object: &Value) -> Action {
     let object = Object::from_value(kind, object).expect("is readable");
     translate(Accepted::default(), &object, None, &())
         .expect("is right")
-        .action
+        .into_first_action()
         .expect("asks for something")
 }
 

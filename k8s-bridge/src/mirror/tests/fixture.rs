@@ -139,7 +139,7 @@ impl Fixture {
                 &(),
             )
             .expect("is right")
-            .action
+            .into_first_action()
             .into_iter()
             .collect(),
         );
@@ -248,6 +248,6 @@ pub fn asked(kind: Kind, object: &Value) -> Action {
     let object = Object::from_value(kind, object).expect("can be read");
     translate::translate(Accepted::default(), &object, None, &())
         .expect("is right")
-        .action
+        .into_first_action()
         .expect("asks for something")
 }

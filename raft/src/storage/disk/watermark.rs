@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use holdfast_statemachine::command::{Extended, PutSettings};
+use holdfast_statemachine::command::PutSettings;
 use holdfast_statemachine::{Action, Command};
 use parking_lot::Mutex;
 
@@ -138,7 +138,7 @@ fn is_allowed_on_low_disk(action: &Action) -> bool {
             | Action::DeleteEgress(_)
             | Action::DeletePool(_)
             | Action::DeleteNode(_)
-            | Action::PutNode(_)
+            | Action::PutNode { .. }
             | Action::Sweep(_)
             | Action::Fence(_)
             | Action::LosePod(_)
@@ -149,7 +149,6 @@ fn is_allowed_on_low_disk(action: &Action) -> bool {
             | Action::PutWitnesses(_)
             | Action::PutExclusions(_)
             | Action::PutPorts(_)
-            | Action::Extended(Extended::Node { .. })
             | Action::Decline(_)
             | Action::ReleaseSetAside(_)
             | Action::Withhold(_)

@@ -536,7 +536,7 @@ impl AgentService {
         // The ADD of a restored Pod may overtake the reconcile that sets its recorded IPs aside.
         if !facts.preferences.is_empty() && !in_use {
             debug!("setting the Pod's recorded IPs aside");
-            let action = Action::SetAsideFor(SetAsideReason::Record, facts.preferences.clone());
+            let action = Action::SetAside(SetAsideReason::Record, facts.preferences.clone());
             self.propose_actions(call, [action]).await?;
         }
 

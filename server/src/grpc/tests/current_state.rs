@@ -200,10 +200,10 @@ async fn a_list_is_paginated() {
         .expect("an empty ledger answers, too");
     assert_eq!((parts.len(), parts[0].items.len()), (1, 0));
     let named = |number: u32| {
-        let Action::PutNode(put) = node("n", true) else {
+        let Action::PutNode { put, .. } = node("n", true) else {
             panic!("it puts")
         };
-        Action::PutNode(PutNode {
+        Action::from(PutNode {
             name: format!("n-{number:04}").into(),
             ..put
         })

@@ -60,20 +60,20 @@ async fn fill(served: &TestServer) {
         },
         ..web
     };
-    let Action::PutPool(cooling) = ip_pool("cooling", "10.0.2.10", "10.0.2.10") else {
+    let Action::PutPool { put: cooling, .. } = ip_pool("cooling", "10.0.2.10", "10.0.2.10") else {
         panic!("it puts")
     };
-    let Action::PutPool(strict) = ip_pool("strict", "10.0.4.10", "10.0.4.10") else {
+    let Action::PutPool { put: strict, .. } = ip_pool("strict", "10.0.4.10", "10.0.4.10") else {
         panic!("it puts")
     };
     served
         .apply(&[
             ip_pool("p", "10.0.0.10", "10.0.0.19"),
-            Action::PutPool(PutPool {
+            Action::from(PutPool {
                 cool_down: 3_600_000,
                 ..cooling
             }),
-            Action::PutPool(PutPool {
+            Action::from(PutPool {
                 cool_down: 3_600_000,
                 strict: true,
                 ..strict
@@ -301,7 +301,7 @@ async fn expect(served: &TestServer, cases: &[(&str, &str)]) {
 #[tokio::test]
 async fn an_unallocatable_address_is_explained() {
     let served = TestServer::start().await;
-    let Action::PutEgress(own) = egress("own", "x") else {
+    let Action::PutEgress { put: own, .. } = egress("own", "x") else {
         panic!("it puts")
     };
     let items = vec![EgressItem {
@@ -315,7 +315,7 @@ async fn an_unallocatable_address_is_explained() {
             ip_pool("gone", "10.0.5.10", "10.0.5.11"),
             external_pool("x", "198.51.100.0/30"),
             grant("keeper", "gone"),
-            Action::PutEgress(PutEgress { items, ..own }),
+            Action::from(PutEgress { items, ..own }),
         ])
         .await;
     let pool = PoolId {
@@ -427,7 +427,7 @@ async fn a_retained_address_shows_its_expiry() {
 #[tokio::test]
 async fn previous_addresses_and_many_blocks_are_counted() {
     let served = TestServer::start().await;
-    let Action::PutPool(gaps) = ip_pool("gaps", "10.0.1.0", "10.0.1.0") else {
+    let Action::PutPool { put: gaps, .. } = ip_pool("gaps", "10.0.1.0", "10.0.1.0") else {
         panic!("it puts")
     };
     let single = |n: u32| {
@@ -443,7 +443,7 @@ async fn previous_addresses_and_many_blocks_are_counted() {
     served
         .apply(&[
             ip_pool("p", "10.0.0.10", "10.0.0.19"),
-            Action::PutPool(gaps),
+            Action::from(gaps),
             reserve("wide", 12, "gaps"),
             reserve("moves", 1, "p"),
             pod("moves-0", Some((set("moves"), 0)), "p"),
@@ -573,7 +573,7 @@ fn a_node_that_is_not_on_the_ring_is_counted() {
 
 #[test]
 fn a_floating_ip_is_explained_with_its_node() {
-    let Action::PutPool(put) = external_pool("lan", "198.51.100.0/29") else {
+    let Action::PutPool { put, .. } = external_pool("lan", "198.51.100.0/29") else {
         panic!("it puts")
     };
     let options = PoolOptions {
@@ -590,7 +590,14 @@ fn a_floating_ip_is_explained_with_its_node() {
 
     let steps = [
         (Action::RaiseRules(RaiseRules { to: 5 }), None),
-        (Action::pool_with_options(put, Vec::new(), options), None),
+        (
+            Action::PutPool {
+                put,
+                exclude: Vec::new(),
+                options,
+            },
+            None,
+        ),
         (Action::Float(float), Some("the Node is not known")),
         (node("a", true), Some("198.51.100.2 is assigned to Node a")),
     ];

@@ -32,7 +32,7 @@ async fn explain(served: &mock_replica::TestServer, what: &str) -> Vec<v1::Expla
 }
 
 pub(super) fn ip_pool(name: &str, start: &str, end: &str) -> Action {
-    Action::PutPool(PutPool {
+    Action::from(PutPool {
         pool: PoolId {
             kind: PoolKind::IpPool,
             name: name.into(),
@@ -52,7 +52,7 @@ pub(super) fn ip_pool(name: &str, start: &str, end: &str) -> Action {
 }
 
 pub(super) fn external_pool(name: &str, cidr: &str) -> Action {
-    Action::PutPool(PutPool {
+    Action::from(PutPool {
         pool: PoolId {
             kind: PoolKind::ExternalIpPool,
             name: name.into(),
@@ -102,7 +102,7 @@ pub(super) fn reserve(name: &str, replicas: u32, pool: &str) -> Action {
 }
 
 pub(super) fn node(name: &str, ready: bool) -> Action {
-    Action::PutNode(PutNode {
+    Action::from(PutNode {
         name: name.into(),
         uid: format!("uid-{name}").into(),
         labels: std::collections::BTreeMap::new(),
@@ -113,7 +113,7 @@ pub(super) fn node(name: &str, ready: bool) -> Action {
 }
 
 fn egress(name: &str, pool: &str) -> Action {
-    Action::PutEgress(PutEgress {
+    Action::from(PutEgress {
         name: name.into(),
         uid: format!("uid-{name}").into(),
         created: None,

@@ -21,7 +21,7 @@ fn web() -> ReservationId {
 #[tokio::test]
 async fn a_pool_shows_its_namespace_selector_and_top_namespaces() {
     let served = TestServer::start().await;
-    let Action::PutPool(put) = ip_pool("p", "10.0.0.10", "10.0.0.19") else {
+    let Action::PutPool { put, .. } = ip_pool("p", "10.0.0.10", "10.0.0.19") else {
         panic!("it puts")
     };
     let tenants = |namespaces: &str| Tenants {
@@ -34,7 +34,7 @@ async fn a_pool_shows_its_namespace_selector_and_top_namespaces() {
     };
     served
         .apply(&[
-            Action::PutPool(for_all),
+            Action::from(for_all),
             reserve("web", 2, "p"),
             reserve("db", 2, "p"),
         ])
@@ -49,7 +49,7 @@ async fn a_pool_shows_its_namespace_selector_and_top_namespaces() {
     assert!(told.contains(why), "{told}");
 
     served
-        .apply(&[Action::PutPool(PutPool {
+        .apply(&[Action::from(PutPool {
             tenants: tenants("team=web"),
             ..put
         })])

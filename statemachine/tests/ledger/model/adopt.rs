@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy, Conflict, ConflictReason, Mode};
 use holdfast_statemachine::command::{
-    Extended, Grant, ObjectId, Owner, PodOwner, PutEgress, ReservationId, Retention,
+    Grant, ObjectId, Owner, PodOwner, PutEgress, ReservationId, Retention,
 };
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::ports::PortsRow;
@@ -62,8 +62,7 @@ impl Model {
             action,
             Action::Reserve(_)
                 | Action::Grant(_)
-                | Action::PutEgress(_)
-                | Action::Extended(Extended::ZonalEgress(_))
+                | Action::PutEgress { .. }
                 | Action::ReleaseRetained(_)
                 | Action::Attach(_)
                 | Action::AttachClaim(_)
@@ -106,7 +105,7 @@ impl Model {
             Action::Confirm(_) => Some("Confirm"),
             Action::Adopt(Adopt::Reopen) => Some("Adopt"),
             Action::PutAllocationOrder(_) => Some("PutAllocationOrder"),
-            Action::SetAside(_) | Action::SetAsideFor(..) => Some("SetAside"),
+            Action::SetAside(..) => Some("SetAside"),
             Action::RetainPod(_) => Some("RetainPod"),
             Action::Withhold(_) => Some("Withhold"),
             Action::Decline(_) => Some("holdfast-announce"),

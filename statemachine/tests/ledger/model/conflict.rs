@@ -177,9 +177,9 @@ impl Model {
     /// R25.5.
     pub(super) fn notes_on_withheld(&self, action: &Action) -> Vec<Note> {
         let is_concerned = |address: &IpAddr| match action {
-            Action::PutPool(put) => self.gives(&put.pool, *address),
+            Action::PutPool { put, .. } => self.gives(&put.pool, *address),
             Action::Withhold(withhold) => withhold.addresses.contains(address),
-            Action::PutNode(put) => self
+            Action::PutNode { put, .. } => self
                 .node_addresses
                 .get(&put.name)
                 .is_some_and(|it| it.addresses.contains(address)),

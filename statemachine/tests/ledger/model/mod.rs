@@ -37,7 +37,7 @@ use std::net::IpAddr;
 use holdfast_statemachine::address_user::{AddressUser, NamedAddresses, UserKind};
 use holdfast_statemachine::adopt::Adopt;
 use holdfast_statemachine::attachment::{AgentRow, AttachmentId, AttachmentRow};
-use holdfast_statemachine::command::{Extended, ObjectId, ReservationId};
+use holdfast_statemachine::command::{ObjectId, ReservationId};
 use holdfast_statemachine::floating::FloatingRow;
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::ports::PortsRow;
@@ -469,16 +469,18 @@ impl Model {
                 if changed {
                     self.consequences();
                 }
-                let action = command.action.plain();
-                match &*action {
-                    Action::PutPool(put) => outcome.notes.extend(self.note_retired(&put.pool)),
+                let action = &command.action;
+                match action {
+                    Action::PutPool { put, .. } => {
+                        outcome.notes.extend(self.note_retired(&put.pool))
+                    }
                     Action::DeletePool(delete) if changed => {
                         outcome.notes.extend(self.note_retired(&delete.pool));
                     }
                     _ => {}
                 }
-                self.complete(&action, &before, &mut outcome);
-                outcome.notes.extend(self.notes_on_withheld(&action));
+                self.complete(action, &before, &mut outcome);
+                outcome.notes.extend(self.notes_on_withheld(action));
                 Ok(outcome)
             }
             Err(rejection) => {
@@ -492,18 +494,20 @@ impl Model {
         self.refuse_below_version(action)?;
         self.refuse_in_adoption(action)?;
         match action {
-            Action::PutPool(put) => {
-                self.put_pool_excluding(source, put, &[], &PoolOptions::default())
-            }
+            Action::PutPool {
+                put,
+                exclude,
+                options,
+            } => self.put_pool_excluding(source, put, exclude, options),
             Action::DeletePool(delete) => self.delete_pool(source, delete),
             Action::Reserve(reserve) => self.reserve(source, reserve),
             Action::ReleaseReservation(release) => self.release_reservation(source, release),
             Action::ReleaseRetained(release) => self.release_retained(release),
             Action::Grant(grant) => self.grant_running(source, grant),
             Action::ReleaseGrant(release) => self.release_grant(source, release),
-            Action::PutEgress(put) => self.put_egress(source, put, false),
+            Action::PutEgress { put, is_zonal } => self.put_egress(source, put, *is_zonal),
             Action::DeleteEgress(delete) => self.delete_egress(source, delete),
-            Action::PutNode(put) => self.put_node_at(source, put, &[]),
+            Action::PutNode { put, addresses } => self.put_node_at(source, put, addresses),
             Action::DeleteNode(delete) => self.delete_node(source, delete),
             Action::Drain(drain) => self.drain(drain),
             Action::Undrain(undrain) => self.undrain(undrain),
@@ -532,23 +536,10 @@ impl Model {
             Action::PutWitnesses(put) => self.put_witnesses(put),
             Action::PutExclusions(put) => self.put_exclusions(put),
             Action::PutPorts(put) => self.put_ports(put),
-            Action::Extended(Extended::Pool { put, exclude }) => {
-                self.put_pool_excluding(source, put, exclude, &PoolOptions::default())
-            }
-            Action::Extended(Extended::Node { put, addresses }) => {
-                self.put_node_at(source, put, addresses)
-            }
-            Action::Extended(Extended::ZonalEgress(put)) => self.put_egress(source, put, true),
             Action::Decline(decline) => self.decline(decline),
-            Action::SetAside(items) => self.set_aside(items, SetAsideReason::Unknown),
-            Action::SetAsideFor(reason, items) => self.set_aside(items, *reason),
+            Action::SetAside(reason, items) => self.set_aside(items, *reason),
             Action::Confirm(addresses) => self.confirm(addresses),
             Action::PutAllocationOrder(order) => Ok(self.put_order(*order)),
-            Action::Extended(Extended::PoolWithOptions {
-                put,
-                exclude,
-                options,
-            }) => self.put_pool_excluding(source, put, exclude, options),
             Action::ReleaseSetAside(addresses) => self.release_set_aside(addresses),
             Action::AttachRetained(attach) => self.attach_retained(source, attach),
             Action::Float(float) => self.float(source, float),
@@ -563,17 +554,18 @@ impl Model {
             Action::PutWitnesses(_) => ("PutWitnesses", 2),
             Action::PutExclusions(_) => ("PutExclusions", 2),
             Action::PutPorts(_) => ("PutPorts", 7),
-            Action::Extended(Extended::Pool { .. }) => ("PutPool with exclusions", 2),
-            Action::Extended(Extended::Node { .. }) => ("PutNode with addresses", 2),
-            Action::Extended(Extended::ZonalEgress(_)) => ("PutEgress with zones", 2),
+            Action::PutNode { addresses, .. } if !addresses.is_empty() => {
+                ("PutNode with addresses", 2)
+            }
+            Action::PutEgress { is_zonal: true, .. } => ("PutEgress with zones", 2),
             Action::Decline(_) => ("Decline", 2),
             Action::AttachClaim(_) => ("AttachClaim", 3),
-            Action::SetAside(_) => ("SetAside", 4),
+            Action::SetAside(SetAsideReason::Unknown, _) => ("SetAside", 4),
             Action::ReleaseSetAside(_) => ("ReleaseSetAside", 4),
             Action::AttachRetained(_) => ("AttachRetained", 4),
             Action::RetainPod(_) => ("RetainPod", 4),
-            Action::SetAsideFor(SetAsideReason::Quarantine, _) => ("SetAside", 7),
-            Action::SetAsideFor(..) => ("SetAside", 5),
+            Action::SetAside(SetAsideReason::Quarantine, _) => ("SetAside", 7),
+            Action::SetAside(..) => ("SetAside", 5),
             Action::Float(_) => ("Float", 5),
             Action::Reserve(it) if it.id.is_floating() => ("a floating reservation", 5),
             Action::Confirm(_) => ("Confirm", 5),
@@ -581,12 +573,15 @@ impl Model {
             Action::Adopt(Adopt::Reopen) => ("Adopt", 5),
             Action::Adopt(Adopt::AgentsReported) => ("Adopt", 7),
             // A `peer_source` other than the default needs cluster version 6: R29.21.
-            Action::Extended(Extended::PoolWithOptions { options, .. })
-                if options.peer_source.name() != "pod-ip" =>
-            {
+            Action::PutPool { options, .. } if options.peer_source.name() != "pod-ip" => {
                 ("PutPool with options", 6)
             }
-            Action::Extended(Extended::PoolWithOptions { .. }) => ("PutPool with options", 5),
+            Action::PutPool { options, .. } if *options != PoolOptions::default() => {
+                ("PutPool with options", 5)
+            }
+            Action::PutPool { exclude, .. } if !exclude.is_empty() => {
+                ("PutPool with exclusions", 2)
+            }
             Action::Withhold(withhold)
                 if matches!(
                     withhold.user.kind,

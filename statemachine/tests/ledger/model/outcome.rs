@@ -1,7 +1,7 @@
 //! Causes, rejections, and the outcome fields that are filled in after a command's consequences are
 //! applied.
 
-use holdfast_statemachine::command::{Extended, ObjectId, Owner, OwnerRef, PodOwner};
+use holdfast_statemachine::command::{ObjectId, Owner, OwnerRef, PodOwner};
 use holdfast_statemachine::outcome::{Granted, Move, Note};
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{
@@ -62,10 +62,7 @@ pub fn not_held(stands: Option<(Name, Revision)>) -> Outcome {
 pub fn cause(command: &Command) -> Cause {
     let none: Name = "".into();
     let (name, object): (&str, Name) = match &command.action {
-        Action::PutPool(put)
-        | Action::Extended(Extended::Pool { put, .. } | Extended::PoolWithOptions { put, .. }) => {
-            ("PutPool", put.pool.name.clone())
-        }
+        Action::PutPool { put, .. } => ("PutPool", put.pool.name.clone()),
         Action::DeletePool(delete) => ("DeletePool", delete.pool.name.clone()),
         Action::Reserve(reserve) => ("Reserve", reserve.id.to_string().into()),
         Action::ReleaseReservation(release) => {
@@ -82,13 +79,9 @@ pub fn cause(command: &Command) -> Cause {
                 ("ReleaseGrant", format!("{namespace}/{name}").into())
             }
         },
-        Action::PutEgress(put) | Action::Extended(Extended::ZonalEgress(put)) => {
-            ("PutEgress", put.name.clone())
-        }
+        Action::PutEgress { put, .. } => ("PutEgress", put.name.clone()),
         Action::DeleteEgress(delete) => ("DeleteEgress", delete.name.clone()),
-        Action::PutNode(put) | Action::Extended(Extended::Node { put, .. }) => {
-            ("PutNode", put.name.clone())
-        }
+        Action::PutNode { put, .. } => ("PutNode", put.name.clone()),
         Action::DeleteNode(delete) => ("DeleteNode", delete.name.clone()),
         Action::Drain(drain) => ("Drain", drain.node.clone()),
         Action::Undrain(undrain) => ("Undrain", undrain.node.clone()),
@@ -125,7 +118,7 @@ pub fn cause(command: &Command) -> Cause {
         ),
         Action::Confirm(_) => ("Confirm", none),
         Action::PutAllocationOrder(_) => ("PutAllocationOrder", none),
-        Action::SetAside(_) | Action::SetAsideFor(..) => ("SetAside", none),
+        Action::SetAside(..) => ("SetAside", none),
         Action::ReleaseSetAside(_) => ("ReleaseSetAside", none),
         Action::AttachRetained(it) => (
             "AttachRetained",
@@ -185,7 +178,7 @@ impl Model {
         outcome.revision = self.clock.revision;
         outcome.changed = self.clock.revision > before.clock.revision;
         match action {
-            Action::PutPool(put) => {
+            Action::PutPool { put, .. } => {
                 let row = &self.pools[&put.pool];
                 outcome
                     .waiting
@@ -208,7 +201,7 @@ impl Model {
                     outcome,
                 );
             }
-            Action::PutEgress(put) => {
+            Action::PutEgress { put, .. } => {
                 let items = &self.egresses[&put.name].items;
                 let waiting = items.iter().filter_map(|item| item.waiting.as_ref());
                 outcome

@@ -204,7 +204,7 @@ fn nothing_is_chosen_before_the_end<M: Machine>() {
     assert_eq!(
         refused(
             &mut fixture,
-            Action::PutEgress(put_egress("e", 1, vec![chosen_from("x")]))
+            Action::from(put_egress("e", 1, vec![chosen_from("x")]))
         ),
         "NotAdopted"
     );

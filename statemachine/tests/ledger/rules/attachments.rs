@@ -192,8 +192,8 @@ fn attachments_end_with_their_agent<M: Machine>() {
             name: "a".into(),
             uid: "u".into(),
         }),
-        Action::PutNode(node("a", Kubelet::OutOfService)),
-        Action::PutNode(PutNode {
+        Action::from(node("a", Kubelet::OutOfService)),
+        Action::from(PutNode {
             uid: "another".into(),
             ..put_node("a")
         }),
@@ -225,7 +225,7 @@ fn attachments_end_with_their_agent<M: Machine>() {
 
 /// R21.24
 fn the_agent_of_a_deleted_node_stays_until_it_is_deleted<M: Machine>() {
-    for end in [delete_agent("b1"), Action::PutNode(put_node("a"))] {
+    for end in [delete_agent("b1"), Action::from(put_node("a"))] {
         let mut fixture = fixture::<M>();
         fixture.act(raise_rules(3));
         fixture.attach(&bound());

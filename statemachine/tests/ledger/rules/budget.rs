@@ -301,7 +301,7 @@ fn an_egress_behind_the_budget_is_served_by_the_next_entry<M: Machine>() {
     fixture.pool(pool(external("x"), "", &["10.1.0.1-10.1.0.4"]));
     fixture.node(put_node("node"));
     fixture.budget(2);
-    let put = |name: &str| Action::PutEgress(put_egress(name, 1, vec![chosen_from("x")]));
+    let put = |name: &str| Action::from(put_egress(name, 1, vec![chosen_from("x")]));
     let outcomes = fixture.entry(vec![put("one"), put("two")]);
     assert_eq!(
         outcomes[1].as_ref().expect("accepted").waiting,

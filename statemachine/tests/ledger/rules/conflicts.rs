@@ -2,7 +2,7 @@
 
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, Mode};
 use holdfast_statemachine::attachment::{Attach, Decline};
-use holdfast_statemachine::command::{Grant, Owner, PutPool, ReserveSpec};
+use holdfast_statemachine::command::{Grant, Owner, PoolOptions, PutPool, ReserveSpec};
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::{Action, Event, Key, PoolKind, Range, Rejection, Waiting, Withheld};
 
@@ -36,14 +36,18 @@ fn eight() -> PutPool {
 }
 
 fn excluding(put: PutPool, address: &str) -> Action {
-    Action::pool_excluding(
+    Action::PutPool {
         put,
-        Range::new(ip(address), ip(address)).into_iter().collect(),
-    )
+        exclude: Range::new(ip(address), ip(address)).into_iter().collect(),
+        options: PoolOptions::default(),
+    }
 }
 
 fn node_at(address: &str) -> Action {
-    Action::node_at(put_node("a"), vec![ip(address)])
+    Action::PutNode {
+        put: put_node("a"),
+        addresses: vec![ip(address)],
+    }
 }
 
 fn runs(ordinal: u32, uid: &str, addresses: &[&str]) -> Action {
@@ -169,7 +173,10 @@ fn holders_keep_what_is_withheld_later<M: Machine>() {
         fixture.attempt_grant("vm", &["p"], &["10.0.0.7"]),
         Err(Rejection::AddressWithheld { .. })
     ));
-    let many = Action::node_at(put_node("a"), vec![ip("10.0.0.2"); 257]);
+    let many = Action::PutNode {
+        put: put_node("a"),
+        addresses: vec![ip("10.0.0.2"); 257],
+    };
     assert!(matches!(
         fixture.attempt(many),
         Err(Rejection::Malformed { .. })

@@ -32,7 +32,7 @@ fn of(name: &str, texts: &[&str]) -> PutPool {
 }
 
 fn put(name: &str, text: &str) -> Action {
-    Action::PutPool(of(name, &[text]))
+    Action::from(of(name, &[text]))
 }
 
 fn fixture<M: Machine>() -> Fixture<M> {
@@ -119,7 +119,7 @@ fn an_exchange_waits_for_what_is_held<M: Machine>() {
 /// R3.7, R3.21, R10.16
 fn addresses_chosen_by_the_ledger_move_with_the_exchange<M: Machine>() {
     let mut fixture = Fixture::<M>::new();
-    let put = |name: &str, text: &str| Action::PutPool(pool(external(name), "", &[text]));
+    let put = |name: &str, text: &str| Action::from(pool(external(name), "", &[text]));
     fixture.entry(vec![
         put("x", "10.1.0.1-10.1.0.3"),
         put("y", "10.1.0.3-10.1.0.6"),

@@ -55,7 +55,7 @@ fn an_excluded_node_loses_the_addresses_of_that_pool<M: Machine>() {
     let mut fixture = fixture::<M>(Liveness::Session);
     fixture.entry(vec![
         exclusions(&[("a", &["x"])]),
-        Action::PutNode(put_node("c")),
+        Action::from(put_node("c")),
     ]);
     assert_eq!(
         [fixture.node_of("1.1.1.1"), fixture.node_of("2.2.2.1")],

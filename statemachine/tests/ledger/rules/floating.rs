@@ -37,7 +37,11 @@ pub fn put_floating_pool(range: &str, is_floating: bool) -> Action {
     };
     let mut put = pool(external("x"), "", &[range]);
     put.uid = "u1".into();
-    Action::pool_with_options(put, Vec::new(), options)
+    Action::PutPool {
+        put,
+        exclude: Vec::new(),
+        options,
+    }
 }
 
 /// `s-N` has an ordinal, and any other Pod the identity `main`.
@@ -183,7 +187,11 @@ fn put_second_pool(range: &str, nodes: Labels, namespaces: Labels) -> Action {
     let mut put = pool(external("y"), "", &[range]);
     put.node_selector.match_labels = nodes;
     put.tenants.namespaces.match_labels = namespaces;
-    Action::pool_with_options(put, Vec::new(), options)
+    Action::PutPool {
+        put,
+        exclude: Vec::new(),
+        options,
+    }
 }
 
 /// R29.10, R29.15
@@ -234,7 +242,11 @@ fn a_reservation_waits_for_an_heir_instead_of_its_next_pool<M: Machine>() {
     };
     let fallback = pool(external("z"), "", &["1.1.2.1-1.1.2.9"]);
     fixture.act(raise_rules(6));
-    fixture.act(Action::pool_with_options(fallback, Vec::new(), options));
+    fixture.act(Action::PutPool {
+        put: fallback,
+        exclude: Vec::new(),
+        options,
+    });
     fixture.reserve(SET, spec(1, &["x", "z"]));
 
     fixture.act(put_second_pool(
@@ -355,7 +367,11 @@ fn freed<M: Machine>(version: u32, cool_down: u64, strict: bool) -> Fixture<M> {
         strict,
         ..pool(external("x"), "", &["1.1.1.1-1.1.1.1"])
     };
-    fixture.act(Action::pool_with_options(put, Vec::new(), options));
+    fixture.act(Action::PutPool {
+        put,
+        exclude: Vec::new(),
+        options,
+    });
 
     fixture.act(Action::Float(single(&set(SET).namespace, "first")));
     fixture.act(delete_pod(&attach("a", "c", "first", "first")));

@@ -247,14 +247,14 @@ fn other_sources_are_refused<M: Machine>() {
     fixture.act(grant(owner("vm", "u"), &["six"]));
     let manifests = || Source::Manifests("set".into());
     let refused = [
-        Action::PutPool(pool(external("x"), "", &["10.1.0.0/29"])),
+        Action::from(pool(external("x"), "", &["10.1.0.0/29"])),
         Action::Reserve(holdfast_statemachine::command::Reserve {
             id: set("s"),
             uid: "u".into(),
             spec: spec(0, &["four"]),
         }),
-        Action::PutEgress(put_egress("e", 1, vec![chosen_from("y")])),
-        Action::PutNode(put_node("node")),
+        Action::from(put_egress("e", 1, vec![chosen_from("y")])),
+        Action::from(put_node("node")),
         Action::DeleteNode(holdfast_statemachine::command::DeleteNode {
             name: "node".into(),
             uid: "u".into(),

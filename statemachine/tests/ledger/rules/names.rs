@@ -10,13 +10,13 @@ use crate::fixture::{Fixture, ip_pool, pool, put_node};
 fn names_have_a_length() {
     let mut fixture = Fixture::<Ledger>::new();
     let put_pool = |length: usize| {
-        Action::PutPool(pool(
+        Action::from(pool(
             ip_pool(&"p".repeat(length)),
             "10.0.0.1/24",
             &["10.0.0.10-10.0.0.19"],
         ))
     };
-    let put_node = |length: usize| Action::PutNode(put_node(&"n".repeat(length)));
+    let put_node = |length: usize| Action::from(put_node(&"n".repeat(length)));
     let grant = |length: usize| {
         let owner = Owner::Named {
             name: "o".repeat(length).into(),

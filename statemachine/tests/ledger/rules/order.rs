@@ -74,7 +74,7 @@ fn record(name: &str, last_bytes: &[u8]) -> Action {
         .iter()
         .zip(0..)
         .map(|(last, ordinal)| for_ordinal(&format!("10.0.0.{last}"), name, ordinal));
-    Action::SetAsideFor(SetAsideReason::Record, items.collect())
+    Action::SetAside(SetAsideReason::Record, items.collect())
 }
 
 /// R28.4, R28.7, R28.8
@@ -166,7 +166,11 @@ fn a_pool_overrides_the_order<M: Machine>() {
         allocation_order: Some(AllocationOrder::ReuseLast),
         ..PoolOptions::default()
     };
-    let with_order = Action::pool_with_options(pool_p(), Vec::new(), options);
+    let with_order = Action::PutPool {
+        put: pool_p(),
+        exclude: Vec::new(),
+        options,
+    };
     assert!(fixture.act(with_order.clone()).changed);
     assert_eq!(reserve(&mut fixture, "t", replicas(1)), [11]);
     fixture.pool(pool_p());
@@ -300,7 +304,11 @@ fn an_owner_waits_for_an_address_that_it_has_used<M: Machine>() {
     assert_eq!(decline(&mut fixture, "t", "10.0.0.20"), [20]);
 
     let excluded = Range::new(ip("10.0.0.20"), ip("10.0.0.20")).unwrap();
-    fixture.act(Action::pool_excluding(pool_p(), vec![excluded]));
+    fixture.act(Action::PutPool {
+        put: pool_p(),
+        exclude: vec![excluded],
+        options: PoolOptions::default(),
+    });
     assert_eq!(decline(&mut fixture, "t", "10.0.0.20"), [12]);
 }
 
@@ -366,7 +374,7 @@ fn a_restored_ledger_allocates_nothing_until_its_agents_have_reported<M: Machine
     fixture = fixture.rebuilt();
     assert_eq!(reserve(&mut fixture, "s", replicas(2)), [10]);
     let record = vec![for_ordinal("10.0.0.20", "t", 0)];
-    fixture.act(Action::SetAsideFor(SetAsideReason::Record, record));
+    fixture.act(Action::SetAside(SetAsideReason::Record, record));
     assert_eq!(reserve(&mut fixture, "t", replicas(1)), [20]);
     fixture.act(Action::Attach(attach("a", "c2", "web", "u1")));
     let new = Action::Attach(attach("a", "c3", "new", "u2"));
@@ -438,7 +446,7 @@ fn a_namespace_crowds_out_neither_another_nor_its_own_records() {
     fixture.entry(
         items
             .chunks(256)
-            .map(|items| Action::SetAsideFor(SetAsideReason::Record, items.to_vec()))
+            .map(|items| Action::SetAside(SetAsideReason::Record, items.to_vec()))
             .collect(),
     );
 

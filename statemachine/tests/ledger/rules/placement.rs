@@ -1,7 +1,7 @@
 //! Egress IP placement: which IPs stay, which ones move, and in which order.
 
 use holdfast_statemachine::change::MoveReason;
-use holdfast_statemachine::command::{Extended, PutNode, PutSettings, Rebalance};
+use holdfast_statemachine::command::{PutNode, PutSettings, Rebalance};
 use holdfast_statemachine::row::Policy;
 use holdfast_statemachine::{Action, Event};
 
@@ -128,7 +128,7 @@ fn malformed_egresses<M: Machine>() {
     ];
     for items in table {
         let refused = fixture
-            .attempt(Action::PutEgress(put_egress("e", 1, items)))
+            .attempt(Action::from(put_egress("e", 1, items)))
             .expect_err("malformed");
         assert_eq!(refused.code(), "Malformed");
     }
@@ -136,7 +136,7 @@ fn malformed_egresses<M: Machine>() {
     long.rest = "x".repeat(16 * 1024 + 1).into();
     assert_eq!(
         fixture
-            .attempt(Action::PutEgress(long))
+            .attempt(Action::from(long))
             .expect_err("too long")
             .code(),
         "Malformed"
@@ -306,7 +306,10 @@ fn a_free_zone_before_a_node_without_a_zone<M: Machine>() {
             i,
             vec![chosen_from("x"), chosen_from("y")],
         );
-        fixture.act(Action::Extended(Extended::ZonalEgress(put)));
+        fixture.act(Action::PutEgress {
+            put,
+            is_zonal: true,
+        });
     }
     let count_on_plain = |fixture: &Fixture<M>| {
         let addresses = (0..4).flat_map(|i| fixture.egress_addresses(&format!("e{i}")));
@@ -358,7 +361,10 @@ fn siblings_in_different_zones<M: Machine>() {
                 vec![chosen_from("x"), chosen_from("y")],
             )
         };
-        let zonal = |i: i64| Action::Extended(Extended::ZonalEgress(plain(i)));
+        let zonal = |i: i64| Action::PutEgress {
+            put: plain(i),
+            is_zonal: true,
+        };
         let rebalance = |max_moves| {
             Action::Rebalance(Rebalance {
                 max_moves,

@@ -26,7 +26,7 @@ fn fixture<M: Machine>(nodes: usize, egresses: i64) -> Fixture<M> {
     fixture.pool(pool(external("x"), "", &["1.1.1.0/24"]));
     fixture.entry(
         (0..nodes)
-            .map(|i| Action::PutNode(put_node(&format!("n{i}"))))
+            .map(|i| Action::from(put_node(&format!("n{i}"))))
             .collect(),
     );
     for i in 0..egresses {
@@ -36,7 +36,7 @@ fn fixture<M: Machine>(nodes: usize, egresses: i64) -> Fixture<M> {
 }
 
 fn down(i: usize) -> Action {
-    Action::PutNode(PutNode {
+    Action::from(PutNode {
         ready: false,
         ..put_node(&format!("n{i}"))
     })
@@ -261,8 +261,8 @@ fn cause_of<M: Machine>(fixture: &Fixture<M>, test: impl Fn(&Event) -> bool) -> 
 /// R11.23, R11.42
 fn a_move_is_caused_by_the_node_that_it_leaves<M: Machine>() {
     let mut fixture = fixture::<M>(4, 12);
-    let new = Action::PutEgress(put_egress("new", 99, vec![chosen_from("x")]));
-    fixture.entry(vec![down(1), new, Action::PutNode(put_node("n9"))]);
+    let new = Action::from(put_egress("new", 99, vec![chosen_from("x")]));
+    fixture.entry(vec![down(1), new, Action::from(put_node("n9"))]);
     let moved = |event: &Event| matches!(event, Event::Placed { from: Some(_), .. });
     assert_eq!(cause_of(&fixture, moved), [("PutNode".into(), "n1".into())]);
     let homeless = |event: &Event| matches!(event, Event::Placed { from: None, .. });
@@ -310,7 +310,7 @@ fn a_drain_moves_its_own_alone<M: Machine>() {
 /// R11.18, R11.23
 fn a_refused_drain_leaves_what_was_placed_before_it<M: Machine>() {
     let mut fixture = fixture::<M>(1, 1);
-    let new = Action::PutEgress(put_egress("new", 99, vec![chosen_from("x")]));
+    let new = Action::from(put_egress("new", 99, vec![chosen_from("x")]));
     let outcomes = fixture.entry(vec![new, drain("n0", false)]);
     assert_eq!(
         outcomes[1].as_ref().expect_err("there is no other").code(),

@@ -172,7 +172,7 @@ fn deadlines_come_before_commands<M: Machine>() {
     assert!(outcome.changed);
     // Time never runs backwards.
     fixture.time -= 5_000;
-    fixture.act(Action::PutPool(pool(
+    fixture.act(Action::from(pool(
         ip_pool("q"),
         "10.0.0.1/24",
         &["10.0.0.20-10.0.0.21"],

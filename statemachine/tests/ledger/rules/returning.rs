@@ -5,7 +5,9 @@ use holdfast_statemachine::adopt::{Adopt, Mode};
 use holdfast_statemachine::attachment::Attach;
 use holdfast_statemachine::command::{OwnerRef, PutPool, ReleaseGrant, ReserveSpec, Tenants};
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, RetainPod, SetAside};
+use holdfast_statemachine::set_aside::{
+    AttachRetained, PodIdentity, RetainPod, SetAside, SetAsideReason,
+};
 use holdfast_statemachine::{Action, Key, Waiting, Withheld};
 
 use crate::fixture::{
@@ -80,11 +82,14 @@ pub fn holder_of<M: Machine>(fixture: &Fixture<M>, address: &str) -> String {
 fn blocks_return_in_any_order<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.reserve("new", spec(2, &["p"]));
-    fixture.act(Action::SetAside(vec![
-        for_ordinal("10.0.0.14", "s", 0),
-        for_ordinal("10.0.0.15", "s", 1),
-        for_ordinal("10.0.0.10", "t", 0),
-    ]));
+    fixture.act(Action::SetAside(
+        SetAsideReason::Unknown,
+        vec![
+            for_ordinal("10.0.0.14", "s", 0),
+            for_ordinal("10.0.0.15", "s", 1),
+            for_ordinal("10.0.0.10", "t", 0),
+        ],
+    ));
     fixture.reserve("s", spec(2, &["p"]));
 
     fixture.pool(pool_p());
@@ -106,11 +111,15 @@ fn a_preference_takes_nothing_and_respects_the_quota<M: Machine>() {
         ..pool_p()
     });
     fixture.hold("p", &["10.0.0.10"]);
-    fixture.act(Action::SetAside(vec![for_ordinal("10.0.0.11", "s", 0)]));
+    fixture.act(Action::SetAside(
+        SetAsideReason::Unknown,
+        vec![for_ordinal("10.0.0.11", "s", 0)],
+    ));
     fixture.after(1);
 
     let items = [("10.0.0.10", 0), ("10.0.0.12", 0), ("10.0.0.13", 1)];
     fixture.act(Action::SetAside(
+        SetAsideReason::Unknown,
         items
             .map(|(address, ordinal)| for_ordinal(address, "s", ordinal))
             .to_vec(),
@@ -132,11 +141,19 @@ fn a_strict_address_waits_until_it_is_released<M: Machine>() {
     fixture.pool(pool_p());
     fixture.reserve("s", spec(1, &["p"]));
     let item = for_ordinal("10.0.0.10", "gone", 0).strictly_for(60_000);
-    assert!(!fixture.act(Action::SetAside(vec![item.clone()])).changed);
+    assert!(
+        !fixture
+            .act(Action::SetAside(
+                SetAsideReason::Unknown,
+                vec![item.clone()]
+            ))
+            .changed
+    );
 
-    fixture.act(Action::SetAside(vec![
-        item.taken_from(fixture.holder("10.0.0.10").unwrap()),
-    ]));
+    fixture.act(Action::SetAside(
+        SetAsideReason::Unknown,
+        vec![item.taken_from(fixture.holder("10.0.0.10").unwrap())],
+    ));
     assert_eq!(fixture.addresses("s"), ["0 10.0.0.11"]);
     fixture.reserve("large", spec(5, &["p"]));
     assert_eq!(fixture.waiting("large")[0].code(), "Exhausted");
@@ -154,9 +171,10 @@ fn a_strict_address_waits_until_it_is_released<M: Machine>() {
 fn a_pod_that_returns_before_its_set_gets_its_ordinals_address<M: Machine>() {
     let mut fixture = fixture::<M>();
     fixture.pool(pool_p());
-    fixture.act(Action::SetAside(vec![
-        for_ordinal("10.0.0.14", "s", 1).strictly_for(60_000),
-    ]));
+    fixture.act(Action::SetAside(
+        SetAsideReason::Unknown,
+        vec![for_ordinal("10.0.0.14", "s", 1).strictly_for(60_000)],
+    ));
 
     fixture.act(Action::Attach(attach("a", "c0", "s-0", "u0")));
     fixture.act(Action::Attach(attach("a", "c1", "s-1", "u1")));
@@ -304,7 +322,10 @@ fn the_commands_need_cluster_version_4<M: Machine>() {
     fixture.act(raise_rules(3));
 
     assert_eq!(
-        fixture.refusal(Action::SetAside(vec![for_ordinal("10.0.0.10", "s", 0)])),
+        fixture.refusal(Action::SetAside(
+            SetAsideReason::Unknown,
+            vec![for_ordinal("10.0.0.10", "s", 0)]
+        )),
         "NotYet"
     );
     assert_eq!(

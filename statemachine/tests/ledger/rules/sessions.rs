@@ -40,7 +40,7 @@ fn fixture<M: Machine>(liveness: Liveness) -> Fixture<M> {
 }
 
 fn node(name: &str, ready: bool) -> Action {
-    Action::PutNode(PutNode {
+    Action::from(PutNode {
         ready,
         ..put_node(name)
     })

@@ -127,7 +127,7 @@ fn what_is_not_given_up_yet_stays_with_a_pool_that_comes_back<M: Machine>() {
         uid: "another".into(),
         ..pool(external("x"), "", &["10.1.0.1-10.1.0.6"])
     };
-    fixture.entry(vec![delete, Action::PutPool(again)]);
+    fixture.entry(vec![delete, Action::from(again)]);
     fixture.until_at_rest();
     assert_eq!(all(&fixture)[1..], ["10.1.0.2", "10.1.0.3"]);
     assert_eq!(all(&fixture)[0], "10.1.0.1", "the lowest that is free");
@@ -250,7 +250,7 @@ fn a_later_look_begins_anew<M: Machine>() {
         Some(set("a").to_string()),
         "the deletion and the pool are all of the entry"
     );
-    fixture.entry(vec![Action::PutPool(p("w", &["10.0.0.30-10.0.0.39"]))]);
+    fixture.entry(vec![Action::from(p("w", &["10.0.0.30-10.0.0.39"]))]);
     let since = |row: Option<Row>| match row {
         Some(Row::PoolWork(row)) => row.since,
         other => panic!("{other:?}"),
@@ -329,10 +329,7 @@ fn a_recomputation_moves_in_slices<M: Machine>() {
     fixture.budget(1);
     let mut failed = put_node("n");
     failed.ready = false;
-    fixture.entry(vec![
-        Action::PutNode(put_node("other")),
-        Action::PutNode(failed),
-    ]);
+    fixture.entry(vec![Action::from(put_node("other")), Action::from(failed)]);
     assert_eq!(nodes(&fixture), ["other", "n", "n"]);
     fixture = fixture.rebuilt();
     fixture.after(0);

@@ -102,7 +102,7 @@ pub fn node_with_agent(node: &str) -> [Action; 2] {
         kubelet: Kubelet::Silent,
         ..put_node(node)
     };
-    [Action::PutNode(put), put_agent(node, "m1", "b1")]
+    [Action::from(put), put_agent(node, "m1", "b1")]
 }
 
 /// A Node is fenced, deleted or changed, and mostly comes back.
@@ -121,7 +121,7 @@ fn node_trouble() -> BoxedStrategy<Vec<Action>> {
                     name: name(node),
                     uid,
                 }),
-                _ => Action::PutNode(PutNode {
+                _ => Action::from(PutNode {
                     uid,
                     kubelet,
                     ..put_node(node)
@@ -343,7 +343,7 @@ pub fn sandboxes(batch: usize) -> BoxedStrategy<Vec<Step>> {
                 (0, false)
             };
             let declared = [four, six].map(|put| {
-                Action::PutPool(PutPool {
+                Action::from(PutPool {
                     uid: name("u1"),
                     cool_down,
                     strict,

@@ -2,7 +2,7 @@
 //! hosts that answer probes.
 
 use holdfast_statemachine::attachment::Decline;
-use holdfast_statemachine::command::{DeleteNode, PutPool, Reserve, ReserveSpec};
+use holdfast_statemachine::command::{DeleteNode, PoolOptions, PutPool, Reserve, ReserveSpec};
 use holdfast_statemachine::{Action, Range, address};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -30,7 +30,7 @@ fn whole_subnet() -> Action {
             "10.0.0.254-10.0.0.255",
         ],
     );
-    Action::PutPool(PutPool {
+    Action::from(PutPool {
         uid: name("u1"),
         ..put
     })
@@ -43,8 +43,12 @@ pub fn extended() -> BoxedStrategy<Action> {
     let put = prop_oneof![Just(whole_subnet()), put_pool(), put_node(), put_node()];
     (put, vec(range, 0..3), vec(inside(), 0..3))
         .prop_map(|(put, exclude, addresses)| match put {
-            Action::PutPool(put) => Action::pool_excluding(put, exclude),
-            Action::PutNode(put) => Action::node_at(put, addresses),
+            Action::PutPool { put, .. } => Action::PutPool {
+                put,
+                exclude,
+                options: PoolOptions::default(),
+            },
+            Action::PutNode { put, .. } => Action::PutNode { put, addresses },
             other => other,
         })
         .boxed()

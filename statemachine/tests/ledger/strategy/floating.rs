@@ -58,7 +58,11 @@ fn put_pool(id: &'static str) -> impl Strategy<Value = Action> {
                 is_floating,
                 ..PoolOptions::default()
             };
-            Action::pool_with_options(put, Vec::new(), options)
+            Action::PutPool {
+                put,
+                exclude: Vec::new(),
+                options,
+            }
         })
 }
 
@@ -113,7 +117,7 @@ fn action() -> impl Strategy<Value = Action> {
             id: set(SET),
             uid: name("u1"),
         }),
-        Action::PutEgress(put_egress("e", 1, vec![chosen_from("x")])),
+        Action::from(put_egress("e", 1, vec![chosen_from("x")])),
         Action::PutAllocationOrder(AllocationOrder::ReuseLast),
         Action::Adopt(Adopt::Reopen),
     ];
@@ -140,7 +144,7 @@ pub fn floating_lifecycle() -> BoxedStrategy<Vec<Step>> {
             let nodes = ["a", "b"].map(|node| {
                 let mut put = put_node(node);
                 put.labels = label(node);
-                Action::PutNode(put)
+                Action::from(put)
             });
             let mode = Mode::Standalone;
             let begin = [

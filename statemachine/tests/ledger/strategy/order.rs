@@ -48,7 +48,7 @@ fn come_and_go() -> BoxedStrategy<Vec<Action>> {
                 };
 
                 let mut actions = vec![
-                    Action::SetAsideFor(SetAsideReason::Record, items.collect()),
+                    Action::SetAside(SetAsideReason::Record, items.collect()),
                     Action::Reserve(Reserve {
                         id: set(id),
                         uid: name("u1"),
@@ -132,18 +132,22 @@ fn floating_pods() -> BoxedStrategy<Vec<Action>> {
 fn single_action() -> BoxedStrategy<Action> {
     let order = || select(AllocationOrder::ALL);
     let with_order = (put_pool(), order()).prop_map(|(action, order)| {
-        let Action::PutPool(put) = action else {
+        let Action::PutPool { put, .. } = action else {
             return action;
         };
         let options = PoolOptions {
             allocation_order: Some(order),
             ..PoolOptions::default()
         };
-        Action::pool_with_options(put, Vec::new(), options)
+        Action::PutPool {
+            put,
+            exclude: Vec::new(),
+            options,
+        }
     });
     let with_reason =
         (set_aside(), select(SetAsideReason::ALL)).prop_map(|(action, reason)| match action {
-            Action::SetAside(items) => Action::SetAsideFor(reason, items),
+            Action::SetAside(_, items) => Action::SetAside(reason, items),
             action => action,
         });
     let service =
@@ -194,7 +198,7 @@ pub fn reuse_last(batch: usize) -> BoxedStrategy<Vec<Step>> {
             let pools = pools.map(|mut put| {
                 put.uid = name("u1");
                 put.cool_down = cool_down;
-                Action::PutPool(put)
+                Action::from(put)
             });
             let nodes = ["node3", "node4"].into_iter().flat_map(node_with_agent);
             let begin = [

@@ -8,7 +8,9 @@ use holdfast_statemachine::command::{
     DeletePool, EgressItem, OwnerRef, PutPool, ReleaseGrant, Reserve, ReserveSpec,
 };
 use holdfast_statemachine::row::Holder;
-use holdfast_statemachine::set_aside::{AttachRetained, PodIdentity, RetainPod, SetAside};
+use holdfast_statemachine::set_aside::{
+    AttachRetained, PodIdentity, RetainPod, SetAside, SetAsideReason,
+};
 use holdfast_statemachine::{Action, Key, Row, Source};
 use proptest::collection::vec;
 use proptest::option;
@@ -101,7 +103,9 @@ pub fn set_aside() -> BoxedStrategy<Action> {
                 None => item,
             }
         });
-    vec(item, 1..5).prop_map(Action::SetAside).boxed()
+    vec(item, 1..5)
+        .prop_map(|items| Action::SetAside(SetAsideReason::Unknown, items))
+        .boxed()
 }
 
 /// An object names addresses, and its own owner may request one.
@@ -123,7 +127,7 @@ fn withhold() -> BoxedStrategy<Vec<Action>> {
                         pool: Some(name("x")),
                         address: Some(*address),
                     }];
-                    Action::PutEgress(fixture::put_egress("cilium:out", 1, items))
+                    Action::from(fixture::put_egress("cilium:out", 1, items))
                 } else {
                     let spec = ReserveSpec {
                         fixed: vec![*address],
@@ -214,7 +218,7 @@ pub fn returning_owners(batch: usize) -> BoxedStrategy<Vec<Step>> {
             let four = pool(ip_pool("a"), "10.0.0.1/24", &["10.0.0.10-10.0.0.17"]);
             let six = pool(ip_pool("c"), "fd00::1/64", &["fd00::10-fd00::17"]);
             let pools = [four, six].map(|put| {
-                Action::PutPool(PutPool {
+                Action::from(PutPool {
                     uid: name("u1"),
                     cool_down,
                     ..put

@@ -98,16 +98,16 @@ pub fn gateway(batch: usize) -> BoxedStrategy<Vec<Step>> {
             actions.extend(
                 NODES
                     .iter()
-                    .map(|node| Action::PutNode(fixture::put_node(node))),
+                    .map(|node| Action::from(fixture::put_node(node))),
             );
-            actions.push(Action::PutPool(pool(
+            actions.push(Action::from(pool(
                 external("gateway"),
                 "",
                 &["198.51.100.1-198.51.100.3"],
             )));
             let egress =
                 |i| fixture::put_egress(&format!("gateway{i}"), i, vec![chosen_from("gateway")]);
-            actions.extend((0..3).map(egress).map(Action::PutEgress));
+            actions.extend((0..3).map(egress).map(Action::from));
             batched(
                 batch,
                 actions.into_iter().chain(changes).map(|action| (0, action)),

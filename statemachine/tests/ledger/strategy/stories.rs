@@ -55,7 +55,7 @@ pub fn rotation(batch: usize) -> BoxedStrategy<Vec<Step>> {
         let tenants = Tenants::default();
         (
             0,
-            Action::PutPool(PutPool {
+            Action::from(PutPool {
                 pool,
                 uid,
                 ranges,
@@ -95,7 +95,7 @@ pub fn outage(batch: usize) -> BoxedStrategy<Vec<Step>> {
         } else {
             Kubelet::Silent
         };
-        Action::PutNode(PutNode {
+        Action::from(PutNode {
             name,
             uid: "u1".into(),
             labels,

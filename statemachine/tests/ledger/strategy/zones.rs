@@ -1,7 +1,7 @@
 //! Strategies for zonal Egresses: Nodes that change their zones and fail, and rebalancing.
 
 use holdfast_statemachine::Action;
-use holdfast_statemachine::command::{Extended, PutEgress, PutNode, PutPool, Rebalance};
+use holdfast_statemachine::command::{PutEgress, PutNode, PutPool, Rebalance};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -12,7 +12,7 @@ use crate::fixture::{self, chosen_from, external, pool, raise_rules};
 
 fn in_zone(node: &str, zone: &str, ready: bool) -> Action {
     let labels = [(name("topology.kubernetes.io/zone"), name(zone))].into();
-    Action::PutNode(PutNode {
+    Action::from(PutNode {
         uid: name("u1"),
         labels,
         ready,
@@ -25,11 +25,7 @@ fn with_two_addresses(egress: &str, is_zonal: bool) -> Action {
         uid: name("u1"),
         ..fixture::put_egress(egress, 1, vec![chosen_from("x"), chosen_from("y")])
     };
-    if is_zonal {
-        Action::Extended(Extended::ZonalEgress(put))
-    } else {
-        Action::PutEgress(put)
-    }
+    Action::PutEgress { put, is_zonal }
 }
 
 /// Egresses with two addresses of one family on four Nodes, at cluster version 2 or 3.
@@ -40,7 +36,7 @@ pub fn zones(batch: usize) -> BoxedStrategy<Vec<Step>> {
         4 => (egress(), prop::bool::weighted(0.8)).prop_map(|(egress, is_zonal)| with_two_addresses(&egress, is_zonal)),
         3 => (1..4_u32).prop_map(|max_moves| Action::Rebalance(Rebalance { max_moves, at: None })),
         2 => put_egress().prop_map(|action| match action {
-            Action::PutEgress(put) => Action::Extended(Extended::ZonalEgress(put)),
+            Action::PutEgress { put, .. } => Action::PutEgress { put, is_zonal: true },
             other => other,
         }),
         2 => action(),
@@ -48,7 +44,7 @@ pub fn zones(batch: usize) -> BoxedStrategy<Vec<Step>> {
     (vec((after(), change), 4..16), 2..=3_u32)
         .prop_map(move |(changes, version)| {
             let pools = [("x", "10.1.0.0/29"), ("y", "10.1.0.16-10.1.0.19")].map(|(id, range)| {
-                Action::PutPool(PutPool {
+                Action::from(PutPool {
                     uid: name("u1"),
                     ..pool(external(id), "", &[range])
                 })

@@ -94,11 +94,16 @@ fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(
 
 /// `variant`, or `variant-2` for its second sample and so on.
 fn named<T: Debug>(samples: Vec<T>) -> Vec<(String, T)> {
+    named_by(samples, |sample| format!("{sample:?}"))
+}
+
+/// The same, where the variant is the first word of `describe`.
+fn named_by<T>(samples: Vec<T>, describe: impl Fn(&T) -> String) -> Vec<(String, T)> {
     let mut seen = BTreeSet::new();
     let names = samples.into_iter().map(|sample| {
-        let text = format!("{sample:?}");
-        let variant: String = text
+        let variant: String = describe(&sample)
             .chars()
+            .skip_while(char::is_ascii_punctuation)
             .take_while(char::is_ascii_alphanumeric)
             .collect();
         let mut name = variant.clone();
@@ -199,7 +204,9 @@ fn holders() {
 fn entries() {
     let actions = samples::actions();
     covers(&actions, samples::ACTIONS);
-    let entries = named(actions)
+
+    // The lines are named after the stored variants, which JSON spells out.
+    let entries = named_by(actions, |action| serde_json::to_string(action).unwrap())
         .into_iter()
         .map(|(name, action)| (name, samples::entry(&action)));
     check("entry.hex", Kind::LogEntry, &entries.collect::<Vec<_>>());

@@ -13,8 +13,8 @@ use holdfast_statemachine::attachment::{
 };
 use holdfast_statemachine::change::{Cause, Change, Event, MoveReason};
 use holdfast_statemachine::command::{
-    Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Extended, Fence, Gone,
-    Grant, Kubelet, Labels, LosePod, ObjectId, Observe, Observed, Operator, Owner, OwnerRef, Pin,
+    Contiguity, DeleteEgress, DeleteNode, DeletePool, Drain, EgressItem, Fence, Gone, Grant,
+    Kubelet, Labels, LosePod, ObjectId, Observe, Observed, Operator, Owner, OwnerRef, Pin,
     PodOwner, PutEgress, PutNode, PutPool, PutSettings, RaiseRules, RangeSpec, Rebalance,
     ReleaseGrant, ReleaseReservation, ReleaseRetained, Requirement, ReservationId, Reserve,
     ReserveSpec, Retention, Selector, Source, Subnet, Sweep, Tenants, Undrain, Unpin,
@@ -71,16 +71,16 @@ variants!(ROWS, Row: Row::Clock(..), Row::Settings(..), Row::Pool(..), Row::Pool
     Row::Ports(..));
 variants!(HOLDERS, Holder: Holder::Ordinal { .. }, Holder::Named { .. }, Holder::Pod { .. }, Holder::Egress { .. },
     Holder::Observed { .. });
-variants!(ACTIONS, Action: Action::PutPool(..), Action::DeletePool(..), Action::Reserve(..),
-    Action::ReleaseReservation(..), Action::Grant(..), Action::ReleaseGrant(..), Action::PutEgress(..),
-    Action::DeleteEgress(..), Action::PutNode(..), Action::DeleteNode(..), Action::Drain(..), Action::Undrain(..),
+variants!(ACTIONS, Action: Action::PutPool { .. }, Action::DeletePool(..), Action::Reserve(..),
+    Action::ReleaseReservation(..), Action::Grant(..), Action::ReleaseGrant(..), Action::PutEgress { .. },
+    Action::DeleteEgress(..), Action::PutNode { .. }, Action::DeleteNode(..), Action::Drain(..), Action::Undrain(..),
     Action::Pin(..), Action::Unpin(..), Action::Rebalance(..), Action::PutSettings(..), Action::Sweep(..),
     Action::Observe(..), Action::Adopt(..), Action::RaiseRules(..), Action::Fence(..), Action::LosePod(..),
     Action::ReleaseRetained(..), Action::PutAgent(..), Action::DeleteAgent(..), Action::Attach(..), Action::Detach(..),
     Action::PutSessions(..), Action::PutWitnesses(..), Action::PutExclusions(..),
-    Action::Extended(..), Action::Decline(..), Action::AttachClaim(..), Action::SetAside(..),
+    Action::Decline(..), Action::AttachClaim(..), Action::SetAside(..),
     Action::ReleaseSetAside(..), Action::AttachRetained(..), Action::RetainPod(..), Action::Withhold(..),
-    Action::PutAllocationOrder(..), Action::SetAsideFor(..), Action::Confirm(..), Action::Float(..), Action::PutPorts(..));
+    Action::PutAllocationOrder(..), Action::Confirm(..), Action::Float(..), Action::PutPorts(..));
 variants!(EVENTS, Event: Event::Put(..), Event::Deleted(..), Event::Waits { .. }, Event::Met { .. },
     Event::Granted { .. }, Event::Transferred { .. }, Event::Released { .. }, Event::Bound { .. },
     Event::Unbound { .. }, Event::Retained { .. }, Event::Cooled { .. }, Event::Placed { .. },
@@ -724,8 +724,8 @@ pub fn actions() -> Vec<Action> {
         })
     };
     let mut actions = vec![
-        Action::PutPool(put_pool(ip_pool())),
-        Action::PutPool(put_pool(external_pool())),
+        Action::from(put_pool(ip_pool())),
+        Action::from(put_pool(external_pool())),
         Action::DeletePool(DeletePool {
             pool: external_pool(),
             uid: n("u"),
@@ -754,22 +754,29 @@ pub fn actions() -> Vec<Action> {
     ];
     actions.extend(later_actions());
     actions.extend([
-        Action::SetAside(vec![
-            set_aside(),
-            set_aside()
-                .strictly_for(1_000)
-                .taken_from(set_aside().owner),
-        ]),
+        Action::SetAside(
+            SetAsideReason::Unknown,
+            vec![
+                set_aside(),
+                set_aside()
+                    .strictly_for(1_000)
+                    .taken_from(set_aside().owner),
+            ],
+        ),
         Action::ReleaseSetAside(vec![set_aside().address]),
         Action::AttachRetained(AttachRetained::new(retained_attach(), identity())),
         Action::RetainPod(RetainPod::new(retained_attach().pod, Some(identity()))),
         Action::Withhold(Withhold::new(service(), vec![set_aside().address])),
         Action::PutAllocationOrder(AllocationOrder::ReuseLast),
-        Action::SetAsideFor(SetAsideReason::Record, vec![set_aside()]),
+        Action::SetAside(SetAsideReason::Record, vec![set_aside()]),
         Action::Confirm(vec![(v4(), 7)]),
         Action::Float(float()),
         Action::Adopt(Adopt::Reopen),
-        Action::pool_with_options(put_pool(set_aside().pool), Vec::new(), pool_options()),
+        Action::PutPool {
+            put: put_pool(set_aside().pool),
+            exclude: Vec::new(),
+            options: pool_options(),
+        },
         Action::PutPorts(PutPorts {
             ips: vec![(v4(), Some(ports_row()))],
         }),
@@ -785,7 +792,7 @@ fn later_actions() -> Vec<Action> {
         unchanged_since: 4,
     };
     vec![
-        Action::PutEgress(PutEgress {
+        Action::from(PutEgress {
             name: n("out"),
             uid: n("u"),
             created: Some(1_700_000_000),
@@ -800,7 +807,7 @@ fn later_actions() -> Vec<Action> {
             name: n("out"),
             uid: n("u"),
         }),
-        Action::PutNode(PutNode {
+        Action::from(PutNode {
             name: n("node-1"),
             uid: n("u"),
             labels: BTreeMap::from([(n("zone"), n("a"))]),
@@ -901,11 +908,12 @@ fn later_actions() -> Vec<Action> {
                 (n("node-2"), BTreeSet::new()),
             ],
         }),
-        Action::Extended(Extended::Pool {
+        Action::PutPool {
             put: put_pool(ip_pool()),
             exclude: vec![range()],
-        }),
-        Action::Extended(Extended::Node {
+            options: PoolOptions::default(),
+        },
+        Action::PutNode {
             put: PutNode {
                 name: n("node-1"),
                 uid: n("u"),
@@ -915,18 +923,21 @@ fn later_actions() -> Vec<Action> {
                 kubelet: Kubelet::Ready,
             },
             addresses: vec![v4(), v6()],
-        }),
-        Action::Extended(Extended::ZonalEgress(PutEgress {
-            name: n("out"),
-            uid: n("u"),
-            created: None,
-            plural: true,
-            items: vec![EgressItem {
-                pool: Some(n("out")),
-                address: None,
-            }],
-            rest: n("{}"),
-        })),
+        },
+        Action::PutEgress {
+            put: PutEgress {
+                name: n("out"),
+                uid: n("u"),
+                created: None,
+                plural: true,
+                items: vec![EgressItem {
+                    pool: Some(n("out")),
+                    address: None,
+                }],
+                rest: n("{}"),
+            },
+            is_zonal: true,
+        },
         Action::Decline(Decline {
             node: n("node-1"),
             pod: pod(),

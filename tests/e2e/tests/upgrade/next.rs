@@ -189,7 +189,7 @@ impl Mixed {
 
     /// Proposes the command that only the next build knows.
     pub(crate) async fn remark(&self) -> Result<Outcome, Rejection> {
-        /// The number of `Action::SetAsideFor`, which is released.
+        /// The number of the stored form of a `SetAside` with a reason, which is released.
         const SET_ASIDE_FOR: u32 = 39;
 
         // This build has no such reason, but it can write its bytes. Variants are numbered, and

@@ -381,7 +381,7 @@ impl Cluster {
             .ok()?;
         let preferences = self.ledger.read(|ledger| resolved.list_preferences(ledger));
         if !preferences.is_empty() {
-            self.propose(Action::SetAsideFor(SetAsideReason::Record, preferences))
+            self.propose(Action::SetAside(SetAsideReason::Record, preferences))
                 .await;
         }
 
