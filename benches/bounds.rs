@@ -131,10 +131,7 @@ fn v4_pool(name: &str, first: u32, count: u32, cool_down: u64) -> Action {
 }
 
 fn set(name: &str) -> ReservationId {
-    ReservationId {
-        namespace: "n".into(),
-        name: name.into(),
-    }
+    ReservationId::for_stateful_set("n", name)
 }
 
 fn reserve(

@@ -283,10 +283,7 @@ fn block(c: &mut Criterion) {
         bench.apply(some.iter().map(grant).collect());
     }
 
-    let id = ReservationId {
-        namespace: "default".into(),
-        name: "web".into(),
-    };
+    let id = ReservationId::for_stateful_set("default", "web");
     let spec = ReserveSpec {
         start: 0,
         replicas: 64,

@@ -45,10 +45,7 @@ fn apply(ledger: &mut Ledger, action: Action) -> Duration {
 }
 
 fn name_set(number: u32) -> ReservationId {
-    ReservationId {
-        namespace: format!("team-{}", number % 101).into(),
-        name: format!("db-{number}").into(),
-    }
+    ReservationId::for_stateful_set(format!("team-{}", number % 101), format!("db-{number}"))
 }
 
 fn reserve(number: u32, replicas: u32, headroom: u32) -> Action {

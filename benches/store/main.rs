@@ -351,10 +351,7 @@ fn pool_name(n: u64) -> String {
 }
 
 fn set(n: u64) -> ReservationId {
-    ReservationId {
-        namespace: "default".into(),
-        name: format!("set-{n}").into(),
-    }
+    ReservationId::for_stateful_set("default", format!("set-{n}"))
 }
 
 fn reserve(n: u64, replicas: u32) -> Action {

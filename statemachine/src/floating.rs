@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Labels, PodOwner, ReserveSpec};
 use crate::holder::PodRef;
-pub use crate::object::FLOATING_LABEL as LABEL;
 use crate::set_aside::PodIdentity;
 use crate::stamp::Stamp;
 use crate::{Family, Name, PoolId, Revision};

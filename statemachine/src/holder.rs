@@ -5,8 +5,11 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::Name;
-use crate::object::{FLOATING_LABEL, ReservationId, Source};
+use crate::object::{ReservationId, Source};
 use crate::owner_kind::ReservationOwner;
+
+/// The `interface` under which a Pod without an ordinal holds its floating IPs.
+pub(crate) const FLOATING_INTERFACE: &str = "floating_ip";
 
 /// A Pod. The sandbox and the interface are known only for requests from the CNI plugin.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -68,7 +71,7 @@ impl Holder {
     pub fn is_floating(&self) -> bool {
         match self {
             Holder::Ordinal { id, .. } => id.is_floating(),
-            Holder::Pod { pod, .. } => pod.interface.as_deref() == Some(FLOATING_LABEL),
+            Holder::Pod { pod, .. } => pod.interface.as_deref() == Some(FLOATING_INTERFACE),
             Holder::Named { .. } | Holder::Egress { .. } | Holder::Observed { .. } => false,
         }
     }
@@ -112,7 +115,9 @@ impl fmt::Display for Holder {
         match self {
             Holder::Ordinal { id, ordinal, .. } => match id.owner() {
                 ReservationOwner::IpamClaim(_) => f.write_str(&id.describe_owner()),
-                ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
+                ReservationOwner::StatefulSet(_)
+                | ReservationOwner::Network { .. }
+                | ReservationOwner::FloatingIps(_) => {
                     write!(f, "StatefulSet {id} ordinal {ordinal}")
                 }
             },

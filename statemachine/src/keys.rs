@@ -85,14 +85,13 @@ impl KeyBytes for Name {
 impl KeyBytes for ReservationId {
     fn encode_to(&self, bytes: &mut Vec<u8>) {
         self.namespace.encode_to(bytes);
-        self.name.encode_to(bytes);
+        self.encoded_name().encode_to(bytes);
     }
 
     fn decode_from(rest: &mut &[u8]) -> Option<ReservationId> {
-        Some(ReservationId {
-            namespace: Name::decode_from(rest)?,
-            name: Name::decode_from(rest)?,
-        })
+        let namespace = Name::decode_from(rest)?;
+        let name = Name::decode_from(rest)?;
+        Some(ReservationId::from_encoded(namespace, name))
     }
 }
 

@@ -5,11 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::Name;
-use crate::owner_kind::{CLAIM_PREFIX, ReservationOwner};
-
-/// The network of a floating reservation, and the interface of a Pod's own floating IP. No
-/// Kubernetes object has an underscore in its name.
-pub const FLOATING_LABEL: &str = "floating_ip";
+use crate::owner_kind::ReservationOwner;
 
 /// The two kinds of pool. Pools of both kinds may have one name, but no two pools have one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -45,20 +41,86 @@ impl fmt::Display for PoolId {
     }
 }
 
-/// A StatefulSet's identity; also that of its reservation. Its reservation on a network is named
-/// `SET@NETWORK`: R24.1. The reservation of an IPAMClaim is named `ipamclaim:NAME`: R26.1.
+/// A reservation's identity: its Namespace and its [owner](ReservationOwner).
+///
+/// A StatefulSet has one *primary* reservation. Those on its networks (R24.1) and for its floating
+/// IPs are *secondary*.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReservationId {
     /// Namespace.
     pub namespace: Name,
-    /// Name.
-    pub name: Name,
+    /// The owner as text, because the order of keys and the ledger's tie-breaks depend on it.
+    name: Name,
 }
 
 impl ReservationId {
+    /// The primary reservation of a StatefulSet.
+    pub fn for_stateful_set(namespace: impl Into<Name>, set: impl Into<Name>) -> ReservationId {
+        ReservationId::from_encoded(namespace, set)
+    }
+
+    /// The reservation of an IPAMClaim.
+    pub fn for_claim(namespace: &str, claim: &str) -> ReservationId {
+        ReservationId::from_encoded(namespace, ReservationOwner::IpamClaim(claim).to_string())
+    }
+
+    /// The reservation of the same StatefulSet on a network.
+    #[must_use]
+    pub fn on_network(&self, network: &str) -> ReservationId {
+        let set = self.set_name();
+        self.with_owner(ReservationOwner::Network { set, network })
+    }
+
+    /// The reservation of the same StatefulSet's floating IPs.
+    #[must_use]
+    pub fn for_floating_ips(&self) -> ReservationId {
+        self.with_owner(ReservationOwner::FloatingIps(self.set_name()))
+    }
+
+    fn with_owner(&self, owner: ReservationOwner<'_>) -> ReservationId {
+        ReservationId::from_encoded(&self.namespace, owner.to_string())
+    }
+
+    /// The reservation of any owner, from its [`encoded_name`](Self::encoded_name).
+    pub fn from_encoded(namespace: impl Into<Name>, name: impl Into<Name>) -> ReservationId {
+        ReservationId {
+            namespace: namespace.into(),
+            name: name.into(),
+        }
+    }
+
+    /// The name that is stored, sent and shown. To decide on it, use [`owner`](Self::owner).
+    pub fn encoded_name(&self) -> &Name {
+        &self.name
+    }
+
+    /// The key at which a Namespace's reservations begin.
+    pub fn start_of_namespace(namespace: impl Into<Name>) -> ReservationId {
+        ReservationId::from_encoded(namespace, Name::default())
+    }
+
+    /// The key at which the StatefulSet's secondary reservations begin. They are consecutive.
+    #[must_use]
+    pub fn start_of_secondaries(&self) -> ReservationId {
+        self.on_network("")
+    }
+
+    /// The reservation's owner.
+    pub fn owner(&self) -> ReservationOwner<'_> {
+        ReservationOwner::parse(&self.name)
+    }
+
+    /// Whether it is a StatefulSet's reservation on a network, or of floating IPs.
+    pub fn is_secondary(&self) -> bool {
+        matches!(
+            self.owner(),
+            ReservationOwner::Network { .. } | ReservationOwner::FloatingIps(_)
+        )
+    }
+
     /// Whether this reservation is of floating IPs: R29.1.
     pub fn is_floating(&self) -> bool {
-        self.network() == Some(FLOATING_LABEL)
+        matches!(self.owner(), ReservationOwner::FloatingIps(_))
     }
 
     /// The kind of the pools that this reservation draws from.
@@ -70,37 +132,19 @@ impl ReservationId {
         }
     }
 
-    /// The reservation of an IPAMClaim.
-    pub fn for_claim(namespace: &str, claim: &str) -> ReservationId {
-        ReservationId {
-            namespace: namespace.into(),
-            name: format!("{CLAIM_PREFIX}{claim}").into(),
-        }
-    }
-
-    /// The kind of the reservation's owner.
-    #[doc(hidden)]
-    pub fn owner(&self) -> ReservationOwner<'_> {
-        ReservationOwner::parse(&self.name)
-    }
-
     /// The name of the IPAMClaim that has the reservation, if one does.
     pub fn claim_name(&self) -> Option<&str> {
         match self.owner() {
             ReservationOwner::IpamClaim(claim) => Some(claim),
-            ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => None,
+            _ => None,
         }
     }
 
     /// The kind of the reservation's owner, and its `NAMESPACE/NAME`.
     pub fn owner_kind_and_name(&self) -> (&'static str, String) {
-        match self.owner() {
-            ReservationOwner::IpamClaim(claim) => {
-                ("IPAMClaim", format!("{}/{claim}", self.namespace))
-            }
-            ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
-                ("StatefulSet", self.to_string())
-            }
+        match self.claim_name() {
+            Some(claim) => ("IPAMClaim", format!("{}/{claim}", self.namespace)),
+            None => ("StatefulSet", self.to_string()),
         }
     }
 
@@ -113,37 +157,34 @@ impl ReservationId {
     /// `ordinal 2 of StatefulSet db/pg`, or the IPAMClaim, which has only one.
     pub fn describe_ordinal(&self, ordinal: u32) -> String {
         let owner = self.describe_owner();
-        match self.owner() {
-            ReservationOwner::IpamClaim(_) => owner,
-            ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
-                format!("ordinal {ordinal} of {owner}")
-            }
+        match self.claim_name() {
+            Some(_) => owner,
+            None => format!("ordinal {ordinal} of {owner}"),
         }
     }
 
-    /// The name of the StatefulSet, without a network.
+    /// The name of the StatefulSet. For an IPAMClaim, it is a name that no StatefulSet has.
     pub fn set_name(&self) -> &str {
         match self.owner() {
-            ReservationOwner::StatefulSet(set) | ReservationOwner::Network { set, .. } => set,
+            ReservationOwner::StatefulSet(set)
+            | ReservationOwner::Network { set, .. }
+            | ReservationOwner::FloatingIps(set) => set,
             ReservationOwner::IpamClaim(_) => &self.name,
         }
     }
 
-    /// The network that the reservation is on.
+    /// The network that the reservation is on. Floating IPs are on none.
     pub fn network(&self) -> Option<&str> {
         match self.owner() {
             ReservationOwner::Network { network, .. } => Some(network),
-            ReservationOwner::StatefulSet(_) | ReservationOwner::IpamClaim(_) => None,
+            _ => None,
         }
     }
 
-    /// The reservation of the same StatefulSet on a network.
-    #[must_use]
-    pub fn on_network(&self, network: &str) -> ReservationId {
-        ReservationId {
-            namespace: self.namespace.clone(),
-            name: format!("{}@{network}", self.set_name()).into(),
-        }
+    /// The label of a secondary reservation, which users see as its network, also for floating IPs.
+    /// [`on_network`](Self::on_network) reads it back.
+    pub fn label(&self) -> Option<&str> {
+        self.owner().label()
     }
 
     /// Whether this is the other reservation, or the StatefulSet that has it.

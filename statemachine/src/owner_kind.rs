@@ -1,7 +1,12 @@
 //! The kinds of owner that the stored names of reservations and Egresses encode.
 
+use std::fmt;
+
 /// No Kubernetes object has a colon in its name.
-pub(crate) const CLAIM_PREFIX: &str = "ipamclaim:";
+const CLAIM_PREFIX: &str = "ipamclaim:";
+
+/// No Kubernetes object has an underscore in its name, so no network has this label.
+const FLOATING_LABEL: &str = "floating_ip";
 
 /// The prefix of the Egresses that hold the IPs of Cilium policies.
 pub const POLICY_PREFIX: &str = "cilium:";
@@ -18,6 +23,8 @@ pub enum ReservationOwner<'a> {
         /// The network's label.
         network: &'a str,
     },
+    /// `SET@floating_ip`: a StatefulSet, for its floating IPs (R29.1).
+    FloatingIps(&'a str),
     /// `ipamclaim:NAME`: an IPAMClaim (R26.1).
     IpamClaim(&'a str),
 }
@@ -29,8 +36,30 @@ impl<'a> ReservationOwner<'a> {
             return ReservationOwner::IpamClaim(claim);
         }
         match name.split_once('@') {
+            Some((set, FLOATING_LABEL)) => ReservationOwner::FloatingIps(set),
             Some((set, network)) => ReservationOwner::Network { set, network },
             None => ReservationOwner::StatefulSet(name),
+        }
+    }
+
+    /// What tells a StatefulSet's secondary reservations apart.
+    pub(crate) fn label(self) -> Option<&'a str> {
+        match self {
+            ReservationOwner::Network { network, .. } => Some(network),
+            ReservationOwner::FloatingIps(_) => Some(FLOATING_LABEL),
+            ReservationOwner::StatefulSet(_) | ReservationOwner::IpamClaim(_) => None,
+        }
+    }
+}
+
+/// The inverse of [`ReservationOwner::parse`].
+impl fmt::Display for ReservationOwner<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ReservationOwner::StatefulSet(set) => f.write_str(set),
+            ReservationOwner::Network { set, network } => write!(f, "{set}@{network}"),
+            ReservationOwner::FloatingIps(set) => write!(f, "{set}@{FLOATING_LABEL}"),
+            ReservationOwner::IpamClaim(claim) => write!(f, "{CLAIM_PREFIX}{claim}"),
         }
     }
 }

@@ -39,8 +39,5 @@ impl TimeNote {
 
 /// The key of the `DisplacedRow` that says until when the time was not in doubt.
 pub(crate) fn build_doubt_key() -> ReservationId {
-    ReservationId {
-        namespace: "_".into(),
-        name: "time_in_doubt".into(),
-    }
+    ReservationId::from_encoded("_", "time_in_doubt")
 }

@@ -24,15 +24,17 @@ pub fn reword_reservations(actions: &[Action], results: &mut Vec<v1::CommandResu
 
     let mut actions = actions.iter();
     results.retain_mut(|result| {
-        let Some(action @ Action::Reserve(reserve)) = actions.next() else {
+        let Some(Action::Reserve(reserve)) = actions.next() else {
             return true;
         };
 
         let set = name_stateful_set(reserve);
         if reserve.id.is_floating() {
-            let (_, name) = answer::subject(action);
-            let plain_name = format!("{set} (floating IPs)");
-            result.text = result.text.replacen(&name, &plain_name, 1);
+            let renamed = v1::CommandResult {
+                name: format!("{set} (floating IPs)"),
+                ..result.clone()
+            };
+            result.text = answer::format_result(&renamed);
         }
 
         let has_effect = result.changed || result.refusal.is_some() || !result.notes.is_empty();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use holdfast_api::{Client, v1};
-use holdfast_statemachine::floating::LABEL;
+use holdfast_statemachine::owner_kind::ReservationOwner;
 use serde_json::json;
 
 use super::arguments::{ClientArguments, ReadOptions};
@@ -79,8 +79,10 @@ pub fn is_failing(item: &v1::FloatingIpStatus) -> bool {
 
 /// Whether this is the name of a StatefulSet's reservation of floating IPs.
 pub fn is_floating_reservation(name: &str) -> bool {
-    name.rsplit_once('@')
-        .is_some_and(|(_, network)| network == LABEL)
+    matches!(
+        ReservationOwner::parse(name),
+        ReservationOwner::FloatingIps(_)
+    )
 }
 
 /// An object that `get` shows, with its floating IPs.

@@ -174,7 +174,7 @@ impl Input {
                 continue;
             }
             let namespace = it.id.namespace.to_string();
-            let name = it.id.name.to_string();
+            let name = it.id.encoded_name().to_string();
             let recorded = client
                 .list_reservations(v1::ListReservationsRequest {
                     read: None,

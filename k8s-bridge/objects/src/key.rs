@@ -52,9 +52,9 @@ impl Key {
     /// The key of the StatefulSet that has a reservation, or of the IPAMClaim.
     pub fn stateful_set(id: &ReservationId) -> Key {
         let (kind, name) = match id.owner() {
-            ReservationOwner::StatefulSet(set) | ReservationOwner::Network { set, .. } => {
-                (Kind::StatefulSet, set)
-            }
+            ReservationOwner::StatefulSet(set)
+            | ReservationOwner::Network { set, .. }
+            | ReservationOwner::FloatingIps(set) => (Kind::StatefulSet, set),
             ReservationOwner::IpamClaim(claim) => (Kind::IpamClaim, claim),
         };
         Key {
@@ -102,7 +102,9 @@ impl Key {
             }),
             Kind::Node => ObjectId::Node(name),
             Kind::Pod => ObjectId::Pod(namespace, name),
-            Kind::StatefulSet => ObjectId::Reservation(ReservationId { namespace, name }),
+            Kind::StatefulSet => {
+                ObjectId::Reservation(ReservationId::for_stateful_set(namespace, name))
+            }
             Kind::Egress => ObjectId::Egress(name),
         })
     }

@@ -44,10 +44,7 @@ fn build_entry(index: usize, listed: ListedAddress) -> Entry {
     let ListedAddress { address, owner } = listed;
     let ordinal = owner.stateful_set.map(|set| {
         (
-            ReservationId {
-                namespace: set.namespace,
-                name: set.name,
-            },
+            ReservationId::from_encoded(set.namespace, set.name),
             set.index,
         )
     });
@@ -102,13 +99,7 @@ mod tests {
         );
         assert_eq!(
             entries[1].ordinal,
-            Some((
-                ReservationId {
-                    namespace: "db".into(),
-                    name: "s".into()
-                },
-                3
-            ))
+            Some((ReservationId::for_stateful_set("db", "s"), 3))
         );
         assert_eq!(bad.len(), 4, "{bad:#?}");
     }

@@ -91,10 +91,7 @@ mod tests {
     use super::*;
 
     fn id(name: &str) -> ReservationId {
-        ReservationId {
-            namespace: "db".into(),
-            name: name.into(),
-        }
+        ReservationId::for_stateful_set("db", name)
     }
 
     fn missing(set: &str, index: u32, last: u8, since: u64) -> Missing {
@@ -262,14 +259,14 @@ mod tests {
             let added: Vec<_> = merged
                 .added
                 .iter()
-                .map(|one| one.ordinal.0.name.to_string())
+                .map(|one| one.ordinal.0.encoded_name().to_string())
                 .collect();
             (
                 added.join(" "),
                 merged
                     .too_large
                     .into_iter()
-                    .map(|(id, count)| (id.name.to_string(), count))
+                    .map(|(id, count)| (id.encoded_name().to_string(), count))
                     .collect(),
             )
         };

@@ -342,15 +342,7 @@ mod tests {
             .iter()
             .map(|it| (it.address.to_string(), &*it.owner, it.ordinal.clone()))
             .collect();
-        let of = |set: &str, index| {
-            Some((
-                ReservationId {
-                    namespace: "db".into(),
-                    name: set.into(),
-                },
-                index,
-            ))
-        };
+        let of = |set: &str, index| Some((ReservationId::for_stateful_set("db", set), index));
         let expected = [
             ("10.0.0.2".to_owned(), "StatefulSet db/s", of("s", 0)),
             ("10.0.0.4".to_owned(), "Pod db/t-0", of("t", 0)),

@@ -216,7 +216,7 @@ fn build_reserved_entry(address: IpAddr, (id, ordinal): &OrdinalId) -> Value {
     serde_json::json!({
         "ipAddress": address.to_string(),
         "phase": "Reserved",
-        "owner": {"statefulSet": {"name": &*id.name, "namespace": &*id.namespace, "index": ordinal}},
+        "owner": {"statefulSet": {"name": id.encoded_name().as_str(), "namespace": &*id.namespace, "index": ordinal}},
     })
 }
 
@@ -229,13 +229,7 @@ mod tests {
     use super::*;
 
     fn of(set: &str, index: u32) -> OrdinalId {
-        (
-            ReservationId {
-                namespace: "db".into(),
-                name: set.into(),
-            },
-            index,
-        )
+        (ReservationId::for_stateful_set("db", set), index)
     }
 
     fn held(list: &[(u8, &str, u32)]) -> BTreeMap<IpAddr, ReservedAddress> {

@@ -8,7 +8,6 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::change::MoveReason;
 use holdfast_statemachine::command::{ObjectId, ReservationId};
-use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{self as statemachine, Change, Name, PoolId, Range, Waiting, address};
 
@@ -67,14 +66,10 @@ pub fn from_changes(
         let before = events.len();
         push_set_events(&Key::stateful_set(&id), set, &mut events);
         for event in &mut events[before..] {
-            match id.owner() {
-                ReservationOwner::StatefulSet(_) => {}
-                ReservationOwner::Network { network, .. } => {
-                    event.note = format!("network {network}: {}", event.note);
-                }
-                ReservationOwner::IpamClaim(_) => {
-                    event.note = event.note.replace(" for ordinal 0", "");
-                }
+            if let Some(label) = id.label() {
+                event.note = format!("network {label}: {}", event.note);
+            } else if id.claim_name().is_some() {
+                event.note = event.note.replace(" for ordinal 0", "");
             }
         }
     }
@@ -483,10 +478,7 @@ mod tests {
 
     fn of(ordinal: u32, former: bool) -> Holder {
         Holder::Ordinal {
-            id: ReservationId {
-                namespace: "db".into(),
-                name: "pg".into(),
-            },
+            id: ReservationId::for_stateful_set("db", "pg"),
             ordinal,
             former,
         }
@@ -545,10 +537,7 @@ mod tests {
 
     #[test]
     fn a_reservation_that_waits_says_how_many_addresses_are_free() {
-        let id = ReservationId {
-            namespace: "db".into(),
-            name: "pg".into(),
-        };
+        let id = ReservationId::for_stateful_set("db", "pg");
         let room = PoolRoom {
             pool: pool("a"),
             needed: 5,
@@ -575,10 +564,7 @@ mod tests {
 
     #[test]
     fn the_end_of_a_wait_emits_an_event() {
-        let id = ReservationId {
-            namespace: "db".into(),
-            name: "pg".into(),
-        };
+        let id = ReservationId::for_stateful_set("db", "pg");
         let object = || ObjectId::Reservation(id.clone());
         let met = || Event::Met {
             object: object(),

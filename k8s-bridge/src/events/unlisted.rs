@@ -120,10 +120,7 @@ mod tests {
     fn a_grant_after_the_last_comparison_is_not_known_yet() {
         let unlisted = Unlisted::default();
         let pool = Name::from("p");
-        let set = |name: &str| ReservationId {
-            namespace: "db".into(),
-            name: name.into(),
-        };
+        let set = |name: &str| ReservationId::from_encoded("db", name);
         let lacks = |is_persistent| MissingReason {
             why: "no room".to_owned(),
             is_persistent,

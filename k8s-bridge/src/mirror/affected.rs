@@ -356,10 +356,7 @@ mod tests {
         let ip_pool = || pool(PoolKind::IpPool, "p");
         let external = || pool(PoolKind::ExternalIpPool, "e");
         let address = [10, 0, 0, 2].into();
-        let id = ReservationId {
-            namespace: "db".into(),
-            name: "pg".into(),
-        };
+        let id = ReservationId::for_stateful_set("db", "pg");
         let ordinal = |former| Holder::Ordinal {
             id: id.clone(),
             ordinal: 0,
@@ -464,10 +461,7 @@ mod tests {
 
     #[test]
     fn grants_waits_and_retention_affect_the_reservation() {
-        let id = ReservationId {
-            namespace: "db".into(),
-            name: "pg".into(),
-        };
+        let id = ReservationId::for_stateful_set("db", "pg");
         let address = [10, 0, 0, 2].into();
         let pool = PoolId {
             kind: PoolKind::IpPool,

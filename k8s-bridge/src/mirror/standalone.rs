@@ -82,10 +82,7 @@ impl Standalone {
 
     /// Whether the ledger has yet to allocate the rest of a reservation in this Namespace.
     fn is_granting_in(&self, namespace: &Name) -> bool {
-        let first = ReservationId {
-            namespace: namespace.clone(),
-            name: Name::default(),
-        };
+        let first = ReservationId::start_of_namespace(namespace.clone());
         self.ledger.read(|ledger| {
             let reservations = ledger.tables().reservations().range(first..);
             reservations

@@ -101,7 +101,9 @@ pub fn may_have_unobserved_pods(id: &ReservationId) -> bool {
         ReservationOwner::StatefulSet(_) => true,
         // A Pod gets its address on a network only after it is bound there. That of a claim has
         // attachments.
-        ReservationOwner::Network { .. } | ReservationOwner::IpamClaim(_) => false,
+        ReservationOwner::Network { .. }
+        | ReservationOwner::FloatingIps(_)
+        | ReservationOwner::IpamClaim(_) => false,
     }
 }
 
@@ -288,10 +290,7 @@ mod tests {
     }
 
     fn id() -> ReservationId {
-        ReservationId {
-            namespace: "db".into(),
-            name: "pg".into(),
-        }
+        ReservationId::for_stateful_set("db", "pg")
     }
 
     fn spec(replicas: u32) -> ReserveSpec {
@@ -495,10 +494,7 @@ mod tests {
     /// after the other.
     #[test]
     fn reservations_of_a_replaced_pool_are_at_risk() {
-        let set = |name: &str| ReservationId {
-            namespace: "db".into(),
-            name: name.into(),
-        };
+        let set = |name: &str| ReservationId::for_stateful_set("db", name);
         let sets = ["x", "y", "z"];
         let reserve = |name| {
             Action::Reserve(Reserve {

@@ -264,7 +264,7 @@ impl Reconciler {
             || owner
                 .ordinal
                 .as_ref()
-                .is_none_or(|(id, _)| id.network().is_none())
+                .is_none_or(|(id, _)| !id.is_secondary())
         {
             return grant;
         }

@@ -61,7 +61,7 @@ fn find_waiting_ordinal(
             .filter(|_| pools.contains(&pool.name))?;
         // The StatefulSet's own reservation may serve a secondary network.
         let is_shown = addresses.contains(&address);
-        (is_shown || id.network().is_none()).then_some((is_shown, id, *ordinal))
+        (is_shown || !id.is_secondary()).then_some((is_shown, id, *ordinal))
     });
     let (_, id, ordinal) = candidates.max()?;
 

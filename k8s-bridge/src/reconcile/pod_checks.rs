@@ -227,10 +227,7 @@ mod tests {
     use super::*;
 
     fn set(namespace: &str) -> ReservationId {
-        ReservationId {
-            namespace: namespace.into(),
-            name: "pg".into(),
-        }
+        ReservationId::for_stateful_set(namespace, "pg")
     }
 
     /// These ordinals of the StatefulSet `pg` in each of these Namespaces.

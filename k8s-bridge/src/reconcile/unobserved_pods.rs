@@ -201,10 +201,8 @@ impl Reconciler {
         let found = list_all(&pods, |pod| {
             let key = pod.key();
             let (set, ordinal) = translate::split_pod_name(&key.name)?;
-            let (id, held) = at_risk.get_key_value(&ReservationId {
-                namespace: namespace.clone(),
-                name: set.into(),
-            })?;
+            let (id, held) =
+                at_risk.get_key_value(&ReservationId::for_stateful_set(namespace.clone(), set))?;
             self.match_running_pod(&pod.live, key, (id, ordinal), held.get(&ordinal)?)
         });
         found.await.map_err(|error| {

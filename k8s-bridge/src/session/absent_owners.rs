@@ -14,7 +14,7 @@ use holdfast_statemachine::address_user::UserKind;
 use holdfast_statemachine::command::{
     ReleaseReservation, ReservationId, Reserve, ReserveSpec, Retention,
 };
-use holdfast_statemachine::owner_kind::{EgressOwner, POLICY_PREFIX, ReservationOwner};
+use holdfast_statemachine::owner_kind::{EgressOwner, POLICY_PREFIX};
 use holdfast_statemachine::row::{EgressItemRow, GrantRow, Holder};
 use holdfast_statemachine::set_aside::{ADDRESSES_MAX, RETURN_PERIOD, SetAside, SetAsideReason};
 use holdfast_statemachine::{Action, Ledger, Millis, Name, Source};
@@ -237,17 +237,9 @@ impl AbsentOwners<'_> {
     /// The current addresses of a reservation, except those of ordinals whose Pods still exist.
     fn list_for_reservation(&self, id: &ReservationId) -> Vec<SetAside> {
         let tables = self.ledger.tables();
-        let retention = match (id.owner(), tables.reservations()[id].when_deleted) {
-            (
-                ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. },
-                Retention::After(millis),
-            ) => millis,
-            (
-                ReservationOwner::StatefulSet(_)
-                | ReservationOwner::Network { .. }
-                | ReservationOwner::IpamClaim(_),
-                _,
-            ) => 0,
+        let retention = match tables.reservations()[id].when_deleted {
+            Retention::After(millis) if id.claim_name().is_none() => millis,
+            _ => 0,
         };
         let has_pod = |ordinal: u32| {
             let bound = tables

@@ -175,7 +175,9 @@ impl Claims<'_> {
                 .is_none_or(|(runs, _)| runs.uid != pod.uid),
             Holder::Ordinal { id, ordinal, .. } => match id.owner() {
                 ReservationOwner::IpamClaim(_) => self.cache.uid(&Key::stateful_set(id)).is_none(),
-                ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
+                ReservationOwner::StatefulSet(_)
+                | ReservationOwner::Network { .. }
+                | ReservationOwner::FloatingIps(_) => {
                     let is_ours = self
                         .ledger
                         .recorded_uid(&ObjectId::Reservation(id.clone()))
@@ -226,10 +228,7 @@ impl Claims<'_> {
             .and_then(|pod| self.find_running_pod(pod));
 
         if let Some(set) = &owner.stateful_set {
-            let id = ReservationId {
-                namespace: set.namespace.clone(),
-                name: set.name.clone(),
-            };
+            let id = ReservationId::from_encoded(set.namespace.clone(), set.name.clone());
             let uid = self.cache.uid(&Key::stateful_set(&id));
             if uid.is_none() && pod.is_none() {
                 return Err(EntryError::NoStatefulSet(id));
@@ -328,7 +327,7 @@ impl Claims<'_> {
         };
         spec().is_some_and(|spec| {
             let is_wanted = ordinal >= spec.start && ordinal - spec.start < spec.replicas;
-            is_wanted && (id.network().is_some() || spec.pools.contains(pool))
+            is_wanted && (id.is_secondary() || spec.pools.contains(pool))
         })
     }
 

@@ -13,7 +13,7 @@ use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate::{ObjectLookup, annotations, floating, pod_is_gone};
 use holdfast_statemachine::adopt::{AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::ReservationId;
-use holdfast_statemachine::floating::{Float, LABEL};
+use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Adopt, Ledger, Name, PoolId, PoolKind, Range, address};
 use kube::ResourceExt;
@@ -64,17 +64,17 @@ impl FloatingImport<'_> {
     }
 
     fn list_claims(&self, reservation: &DynamicObject) -> Vec<AdoptItem> {
-        let set = ReservationId {
-            namespace: reservation.namespace().unwrap_or_default().into(),
-            name: reservation.name_any().into(),
-        };
-        let id = set.on_network(LABEL);
+        let set = ReservationId::for_stateful_set(
+            reservation.namespace().unwrap_or_default(),
+            reservation.name_any(),
+        );
+        let id = set.for_floating_ips();
 
         let blocks = reservation.data["status"]["blocks"].as_array();
         let blocks = blocks
             .into_iter()
             .flatten()
-            .filter(|block| block["network"] == LABEL);
+            .filter(|block| block["network"].as_str() == id.label());
         blocks
             .filter_map(parse_block)
             .flatten()

@@ -53,10 +53,12 @@ fn build_address_state(ledger: &Ledger, address: IpAddr, grant: &GrantRow) -> Ip
                     ..Owner::default()
                 },
             ),
-            ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => {
+            ReservationOwner::StatefulSet(_)
+            | ReservationOwner::Network { .. }
+            | ReservationOwner::FloatingIps(_) => {
                 let pod = ledger.pod_using(address).as_ref().map(pod_owner);
                 let stateful_set = Some(StatefulSetOwner {
-                    name: id.name.clone(),
+                    name: id.encoded_name().clone(),
                     namespace: id.namespace.clone(),
                     index: *ordinal,
                 });

@@ -157,7 +157,7 @@ pub fn reservation_status(
     let (phase, mut granted) = compute_phase(ledger, id, row, spec, &holdings, times.waiting_since);
 
     let mut addresses = summarize_blocks(&blocks);
-    if let Some(network) = id.network().filter(|_| !id.is_floating()).map(network_name) {
+    if let Some(network) = id.network().map(network_name) {
         if phase != "Granted" {
             granted.message = cut_message(format!("network {network}: {}", granted.message));
         }
@@ -435,7 +435,7 @@ fn to_reserved_block(id: &ReservationId, block: &Block) -> ReservedBlock {
         addresses: block.range.to_string(),
         pool: block.pool.name.clone(),
         first_ordinal: block.first_ordinal,
-        network: id.network().map(network_name),
+        network: id.label().map(network_name),
     }
 }
 
@@ -509,10 +509,7 @@ mod tests {
     const TIME: Millis = 1_796_025_600_000;
 
     fn id() -> ReservationId {
-        ReservationId {
-            namespace: "db".into(),
-            name: "pg".into(),
-        }
+        ReservationId::for_stateful_set("db", "pg")
     }
 
     fn asked(kind: Kind, object: &Value) -> Action {

@@ -77,10 +77,7 @@ fn pool(kind: PoolKind, name: &str, cidr: &str, usable: (&str, &str)) -> (PoolId
 }
 
 fn set_id() -> ReservationId {
-    ReservationId {
-        namespace: "db".into(),
-        name: "pg".into(),
-    }
+    ReservationId::for_stateful_set("db", "pg")
 }
 
 fn grant(address: &str, pool: &PoolId, holder: Holder) -> (Key, Row) {

@@ -32,10 +32,8 @@ impl Accepted {
 
         match object {
             Object::StatefulSet(_) => {
-                let id = ReservationId {
-                    namespace: metadata.namespace(),
-                    name: metadata.name.clone(),
-                };
+                let id =
+                    ReservationId::for_stateful_set(metadata.namespace(), metadata.name.clone());
                 let row = tables
                     .reservations()
                     .get(&id)
@@ -50,7 +48,7 @@ impl Accepted {
 
                 let networks = tables
                     .reservations()
-                    .range(id.on_network("")..)
+                    .range(id.start_of_secondaries()..)
                     .take_while(|(of, _)| id.includes(of));
                 let declared = networks.filter(|(of, row)| {
                     row.source == Source::Kubernetes

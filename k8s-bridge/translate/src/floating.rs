@@ -7,7 +7,7 @@ use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Namespace, Object, ObjectMeta, Pod, StatefulSet};
 use holdfast_statemachine::command::{PodOwner, ReservationId, ReserveSpec};
-use holdfast_statemachine::floating::{Float, LABEL};
+use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::{Family, Name, address, pool_spec};
 
 use super::annotations::{self, FIRST_FLOATING_IPS, FLOATING_POOLS, Fault};
@@ -83,8 +83,12 @@ pub fn translate_pod(
 
     let namespace = metadata.namespace();
     float.pod.namespace_labels = namespace::labels(&namespace, within);
-    float.pod.ordinal = ordinal
-        .map(|(name, ordinal)| (ReservationId { namespace, name }.on_network(LABEL), ordinal));
+    float.pod.ordinal = ordinal.map(|(name, ordinal)| {
+        (
+            ReservationId::for_stateful_set(namespace, name).for_floating_ips(),
+            ordinal,
+        )
+    });
 
     let has_other_pools = within
         .iter()

@@ -137,7 +137,7 @@ impl Plan {
 
         let on_networks = lookup
             .reserved
-            .range(id.on_network("")..)
+            .range(id.start_of_secondaries()..)
             .take_while(|of| id.includes(of));
         let known: Vec<_> = on_networks
             .chain(lookup.reserved.get(&id))
@@ -174,7 +174,7 @@ impl Plan {
         let count = self.declared.len();
         let on_networks = lookup
             .reserved
-            .range(id.on_network("")..)
+            .range(id.start_of_secondaries()..)
             .take_while(|of| id.includes(of));
         for kept in on_networks.filter(|reservation| layout.keeps_reservation(reservation)) {
             if self
@@ -444,10 +444,9 @@ pub fn declared(object: &Object) -> Option<(ObjectId, Name)> {
         }),
         Object::Node(_) => ObjectId::Node(name),
         Object::Pod(_) => ObjectId::Pod(metadata.namespace(), name),
-        Object::StatefulSet(_) => ObjectId::Reservation(ReservationId {
-            namespace: metadata.namespace(),
-            name,
-        }),
+        Object::StatefulSet(_) => {
+            ObjectId::Reservation(ReservationId::for_stateful_set(metadata.namespace(), name))
+        }
         Object::Egress(_) => ObjectId::Egress(name),
     };
     Some((id, uid(object.kind(), metadata)))

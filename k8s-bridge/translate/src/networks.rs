@@ -254,10 +254,9 @@ impl Layout {
     /// Whether a reservation on a network stays although it is not in this layout, because a
     /// mistake may hide it.
     pub fn keeps_reservation(&self, id: &ReservationId) -> bool {
-        !id.is_floating()
-            && id.network().is_some_and(|label| {
-                self.is_partial || self.undecided.iter().any(|undecided| undecided == label)
-            })
+        id.network().is_some_and(|label| {
+            self.is_partial || self.undecided.iter().any(|undecided| undecided == label)
+        })
     }
 
     fn warn_of_ignored_network(&mut self, label: &str, why: &str) {

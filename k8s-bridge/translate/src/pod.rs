@@ -12,6 +12,7 @@ use holdfast_k8s_objects::{Kind, Namespace, Object, Pod};
 use holdfast_statemachine::command::{
     Grant, Labels, Owner, OwnerRef, PodOwner, ReleaseGrant, ReservationId,
 };
+use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::{Action, Family, Millis, Name, PoolKind, address};
 
 use super::identity::{check_identity, find_ordinal_of_orphan, owning_stateful_set, parse_ordinal};
@@ -121,10 +122,7 @@ pub(super) fn translate_pod(
     let set = owning_stateful_set(metadata)
         .or_else(|| Some(find_ordinal_of_orphan(metadata, lookup)?.0))?;
     let pools = own.unwrap_or_else(|| diagnostics.namespace_pools(namespace, None));
-    let id = ReservationId {
-        namespace: metadata.namespace(),
-        name: set.clone(),
-    };
+    let id = ReservationId::for_stateful_set(metadata.namespace(), set.clone());
     let Layout {
         pools,
         mut networks,
@@ -225,10 +223,7 @@ pub fn pod_request(
     if let Some((set, number)) =
         find_ordinal(metadata).or_else(|| find_ordinal_of_orphan(metadata, lookup))
     {
-        let id = ReservationId {
-            namespace: metadata.namespace(),
-            name: set,
-        };
+        let id = ReservationId::for_stateful_set(metadata.namespace(), set);
         let mut layout = Layout::from_annotations(&metadata.annotations, &id, &pools, lookup);
         let joined = layout.networks.len();
         retain_reserved_networks(&mut layout.networks, &id, Some(within), lookup);
@@ -279,7 +274,7 @@ fn build_binding(
     pools: Vec<Name>,
 ) -> Action {
     let metadata = &pod.metadata;
-    let shown: Vec<IpAddr> = if ordinal.0.network().is_some() {
+    let shown: Vec<IpAddr> = if ordinal.0.is_secondary() {
         let on_network = pod
             .reported_addresses()
             .into_iter()
@@ -344,7 +339,8 @@ pub fn member(
         .filter_map(|pod_ip| held.get(&address::parse(&pod_ip.ip).ok()?));
     let mut pools: Vec<Name> = has.cloned().collect();
 
-    let is_of_set = owning_stateful_set(metadata).is_some_and(|set| set == ordinal.0.name);
+    let is_of_set = owning_stateful_set(metadata)
+        .is_some_and(|set| ordinal.0.owner() == ReservationOwner::StatefulSet(&set));
     let is_nobodys = metadata.controller().is_none();
     if (is_of_set || is_nobodys) && !names_others(object, |address| held.contains_key(address)) {
         let mut diagnostics = Diagnostics::new(object.reference());

@@ -47,7 +47,7 @@ impl Slot {
         };
         match holder {
             Holder::Ordinal { id, ordinal, .. } => Slot {
-                network: id.network().map(Name::from),
+                network: id.label().map(Name::from),
                 ordinal: Some(*ordinal),
                 ..slot
             },
@@ -65,19 +65,15 @@ impl Slot {
         let namespace = metadata.namespace();
 
         let id = match (object, self.ordinal) {
-            (Object::StatefulSet(_), Some(_)) => ReservationId {
-                namespace,
-                name: metadata.name.clone(),
-            },
+            (Object::StatefulSet(_), Some(_)) => {
+                ReservationId::for_stateful_set(namespace, metadata.name.clone())
+            }
             (Object::IpamClaim(_), Some(0)) if self.network.is_none() => {
                 ReservationId::for_claim(&namespace, &metadata.name)
             }
             (Object::Pod(_), Some(ordinal)) => {
                 let (set, _) = split_pod_name(&metadata.name).filter(|(_, own)| *own == ordinal)?;
-                ReservationId {
-                    namespace,
-                    name: set.into(),
-                }
+                ReservationId::for_stateful_set(namespace, set)
             }
             (Object::Pod(_), None) => {
                 let name = parse_identity(object).ok()??.name;

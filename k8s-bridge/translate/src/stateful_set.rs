@@ -8,7 +8,6 @@ use holdfast_k8s_objects::{Kind, Namespace, Object, ObjectMeta, StatefulSet};
 use holdfast_statemachine::command::{
     Contiguity, Labels, ReleaseReservation, ReservationId, Reserve, ReserveSpec, Retention,
 };
-use holdfast_statemachine::floating::LABEL;
 use holdfast_statemachine::{Action, Name};
 
 use super::networks::{Layout, ObjectLookup};
@@ -100,7 +99,7 @@ pub(super) fn translate_stateful_set(
     layout.report_warnings(lookup, diagnostics);
     let id = stateful_set_id(metadata);
 
-    let floating_id = id.on_network(LABEL);
+    let floating_id = id.for_floating_ips();
     let was_floating = accepted.networks.iter().find(|(of, _)| *of == floating_id);
     let floating_spec = was_floating.and_then(|(_, row)| row.spec.as_ref());
     let floating_pools = floating::parse_template(set, floating_spec, diagnostics);
@@ -165,10 +164,7 @@ pub fn needs_namespace(set: &StatefulSet) -> bool {
 }
 
 pub(super) fn stateful_set_id(set: &ObjectMeta) -> ReservationId {
-    ReservationId {
-        namespace: set.namespace(),
-        name: set.name.clone(),
-    }
+    ReservationId::for_stateful_set(set.namespace(), set.name.clone())
 }
 
 /// The pools and the fixed addresses of one reservation.

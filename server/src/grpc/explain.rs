@@ -106,13 +106,13 @@ impl ExplainQuery {
             if self.matches_kind("IPAMClaim") {
                 found.extend(explain_reservation(
                     ledger,
-                    &ReservationId::for_claim(&id.namespace, &id.name),
+                    &ReservationId::for_claim(&id.namespace, id.encoded_name()),
                 ));
             }
             if self.matches_kind("Pod") {
                 found.extend(
-                    explain_pod(ledger, &id.namespace, &id.name)
-                        .or_else(|| explain_claim_user(ledger, &id.namespace, &id.name)),
+                    explain_pod(ledger, &id.namespace, id.encoded_name())
+                        .or_else(|| explain_claim_user(ledger, &id.namespace, id.encoded_name())),
                 );
             }
         }
@@ -170,10 +170,7 @@ impl ExplainQuery {
     /// `NAMESPACE/NAME` names one object. `NAME` alone is looked up in `default` and in every
     /// namespace that has a reservation or a Pod with an address.
     fn candidate_ids(&self, ledger: &Ledger) -> Vec<ReservationId> {
-        let id = |namespace: &str, name: &str| ReservationId {
-            namespace: namespace.into(),
-            name: name.into(),
-        };
+        let id = |namespace: &str, name: &str| ReservationId::from_encoded(namespace, name);
         if let Some((namespace, name)) = self.what.split_once('/') {
             return vec![id(namespace, name)];
         }

@@ -358,6 +358,7 @@ fn name_stateful_set(id: &ReservationId) -> Name {
     match id.owner() {
         ReservationOwner::StatefulSet(name)
         | ReservationOwner::Network { set: name, .. }
+        | ReservationOwner::FloatingIps(name)
         | ReservationOwner::IpamClaim(name) => name.into(),
     }
 }
@@ -404,10 +405,7 @@ mod tests {
     use crate::grpc::tests::{external_pool, node, reserve};
 
     fn build_set_id(name: &str) -> ReservationId {
-        ReservationId {
-            namespace: "default".into(),
-            name: format!("{name}@floating_ip").into(),
-        }
+        ReservationId::for_stateful_set("default", name).for_floating_ips()
     }
 
     /// `db` has 30 ordinals, of which 20 have Pods on ten Nodes. `web-0` waits on `n0`, and `solo`
@@ -428,8 +426,8 @@ mod tests {
                 exclude: Vec::new(),
                 options,
             },
-            reserve(&build_set_id("db").name, 30, "lan"),
-            reserve(&build_set_id("web").name, 1, "missing"),
+            reserve(build_set_id("db").encoded_name(), 30, "lan"),
+            reserve(build_set_id("web").encoded_name(), 1, "missing"),
         ];
         actions.extend((0..10).map(|nth| node(&format!("n{nth}"), true)));
 

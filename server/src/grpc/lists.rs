@@ -117,18 +117,13 @@ pub fn list_reservations(
     namespace: &str,
     name: &str,
 ) -> Result<Page<v1::Reservation>, Invalid> {
-    let id = |namespace: &str, name: &str| ReservationId {
-        namespace: namespace.into(),
-        name: name.into(),
-    };
+    let id = |namespace: &str, name: &str| ReservationId::from_encoded(namespace, name);
     if !name.is_empty() {
         return get_reservation_with_ordinals(ledger, part, &id(namespace, name));
     }
     let after = split_page_token(part)?.map(|(namespace, name)| id(namespace, name));
-    let least = non_empty_name(namespace).map(|namespace| ReservationId {
-        namespace,
-        name: Name::default(),
-    });
+    let least =
+        non_empty_name(namespace).map(|namespace| ReservationId::start_of_namespace(namespace));
     let rows = ledger
         .tables()
         .reservations()
@@ -143,7 +138,9 @@ pub fn list_reservations(
             Some(shown),
         )
     });
-    Ok(part.fill_page_from_rows(shown, |id| format!("{}\n{}", id.namespace, id.name)))
+    Ok(part.fill_page_from_rows(shown, |id| {
+        format!("{}\n{}", id.namespace, id.encoded_name())
+    }))
 }
 
 fn get_reservation_with_ordinals(
@@ -162,7 +159,7 @@ fn get_reservation_with_ordinals(
         None => views::encode_reservation(ledger, id, row),
         Some(_) => v1::Reservation {
             namespace: id.namespace.to_string(),
-            name: id.name.to_string(),
+            name: id.encoded_name().to_string(),
             ..v1::Reservation::default()
         },
     };

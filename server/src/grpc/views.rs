@@ -231,7 +231,7 @@ pub fn encode_reservation(
     let spec = row.spec.as_ref();
     v1::Reservation {
         namespace: id.namespace.to_string(),
-        name: id.name.to_string(),
+        name: id.encoded_name().to_string(),
         phase: reservation_phase(row, &holdings).to_owned(),
         remaining: row.pending.map_or(0, |pending| {
             count_pending_ordinals(ledger, id, row, pending, &holdings)

@@ -30,11 +30,13 @@ pub fn holder(holder: &Holder) -> v1::Holder {
                     namespace,
                     ..of("IPAMClaim", claim)
                 },
-                ReservationOwner::StatefulSet(_) | ReservationOwner::Network { .. } => v1::Holder {
+                ReservationOwner::StatefulSet(_)
+                | ReservationOwner::Network { .. }
+                | ReservationOwner::FloatingIps(_) => v1::Holder {
                     namespace,
                     ordinal: Some(*ordinal),
                     former: *former,
-                    ..of("StatefulSet", &id.name)
+                    ..of("StatefulSet", id.encoded_name())
                 },
             }
         }
@@ -247,30 +249,31 @@ pub fn result(
 
 /// Formats a result: `StatefulSet shop/web created: 10.2.2.100-104`, and a line for each move and
 /// each note.
-fn format_result(it: &v1::CommandResult) -> String {
+pub fn format_result(result: &v1::CommandResult) -> String {
     // The only kind that is not a Kubernetes kind.
-    let kind = if it.kind == "Owner" {
+    let kind = if result.kind == "Owner" {
         "owner"
     } else {
-        &it.kind
+        &result.kind
     };
-    let mut text = [kind, &it.name, &it.result]
+    let mut text = [kind, &result.name, &result.result]
         .iter()
         .filter(|word| !word.is_empty())
         .copied()
         .collect::<Vec<_>>()
         .join(" ");
 
-    let granted = it
+    let granted = result
         .granted
         .iter()
         .map(|granted| granted.text.as_str())
         .collect::<Vec<_>>()
         .join(", ");
-    let reasons = it.refusal.iter().chain(&it.waiting);
+    let reasons = result.refusal.iter().chain(&result.waiting);
     let mut more: Vec<&str> = reasons.map(|reason| reason.text.as_str()).collect();
     more.extend(
-        it.refusal
+        result
+            .refusal
             .as_ref()
             .and_then(|refusal| remedy_for(&refusal.code)),
     );
@@ -282,7 +285,7 @@ fn format_result(it: &v1::CommandResult) -> String {
     }
     text = escape::line(text);
 
-    for moved in &it.moves {
+    for moved in &result.moves {
         let place = |node: &Option<String>| node.clone().unwrap_or_else(|| "no Node".to_owned());
         text = format!(
             "{text}\n  {} {}: {} -> {}",
@@ -300,7 +303,7 @@ fn format_result(it: &v1::CommandResult) -> String {
             "note"
         }
     };
-    it.notes.iter().fold(text, |text, note| {
+    result.notes.iter().fold(text, |text, note| {
         format!("{text}\n  {}: {}", level(note), escape::line(&note.text))
     })
 }

@@ -750,10 +750,7 @@ mod tests {
     #[test]
     fn a_transfer_describes_what_changed() {
         let ordinal = |ordinal, former| Holder::Ordinal {
-            id: ReservationId {
-                namespace: "db".into(),
-                name: "pg".into(),
-            },
+            id: ReservationId::for_stateful_set("db", "pg"),
             ordinal,
             former,
         };

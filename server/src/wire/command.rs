@@ -318,7 +318,7 @@ impl Wire for ReservationId {
 
     fn from_message(message: v1::Reference) -> Result<ReservationId, Invalid> {
         let (namespace, name) = parse_namespaced_name(message)?;
-        Ok(ReservationId { namespace, name })
+        Ok(ReservationId::from_encoded(namespace, name))
     }
 }
 
@@ -341,7 +341,7 @@ impl Wire for ObjectId {
         };
         match self {
             ObjectId::Pool(id) => id.to_message(),
-            ObjectId::Reservation(id) => of("StatefulSet", &id.namespace, &id.name),
+            ObjectId::Reservation(id) => of("StatefulSet", &id.namespace, id.encoded_name()),
             ObjectId::Egress(name) => of("Egress", "", name),
             ObjectId::Node(name) => of("Node", "", name),
             ObjectId::Pod(namespace, name) => of("Pod", namespace, name),

@@ -53,7 +53,7 @@ mod any_action {
 
     fn set() -> BoxedStrategy<ReservationId> {
         (name(), name())
-            .prop_map(|(namespace, name)| ReservationId { namespace, name })
+            .prop_map(|(namespace, name)| ReservationId::from_encoded(namespace, name))
             .boxed()
     }
 

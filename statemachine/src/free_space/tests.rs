@@ -285,10 +285,7 @@ fn do_both(
 }
 
 fn owner(n: u128) -> ReservationId {
-    ReservationId {
-        namespace: "n".into(),
-        name: format!("s-{n}").into(),
-    }
+    ReservationId::for_stateful_set("n", format!("s-{n}"))
 }
 
 fn compare(space: &FreeSpace, naive: &Naive) -> Result<(), TestCaseError> {

@@ -29,9 +29,11 @@ fn check_float(float: &Float) -> Result<(), Rejection> {
 
     match &float.pod.ordinal {
         _ if float.pools.is_empty() => Err(malformed("pools", "", "at least one pool")),
-        Some((id, _)) if !id.is_floating() => {
-            Err(malformed("ordinal", &id.name, "a floating reservation"))
-        }
+        Some((id, _)) if !id.is_floating() => Err(malformed(
+            "ordinal",
+            id.encoded_name(),
+            "a floating reservation",
+        )),
         _ => Ok(()),
     }
 }
@@ -100,7 +102,7 @@ impl Ledger {
             Some((id, _)) => {
                 return Err(malformed(
                     "ordinal",
-                    &id.name,
+                    id.encoded_name(),
                     "that of the Pod's other bindings",
                 ));
             }

@@ -8,7 +8,8 @@ use super::rejections::{malformed, unknown};
 use super::returning::Claimant;
 use super::tenants::Tenant;
 use crate::command::{Owner, PodOwner};
-use crate::floating::{Float, LABEL, find_of_family};
+use crate::floating::{Float, find_of_family};
+use crate::holder::FLOATING_INTERFACE;
 use crate::row::{Holder, RunningRow};
 use crate::{Event, Family, Name, PoolId, PoolKind, Rejection, Source, rules};
 
@@ -163,7 +164,7 @@ impl Ledger {
         }
 
         let owner = Owner::Pod(PodOwner {
-            interface: Some(LABEL.into()),
+            interface: Some(FLOATING_INTERFACE.into()),
             ..float.pod.clone()
         });
         let claimant = Claimant {

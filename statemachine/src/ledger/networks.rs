@@ -20,9 +20,10 @@ impl Ledger {
     /// R24.1.
     pub fn reservations_of(&self, id: &ReservationId) -> Vec<ReservationId> {
         let all = self.tables().reservations();
-        let on_networks = all.range(id.on_network("")..).map(|(other, _)| other);
-        let on_networks =
-            on_networks.take_while(|other| id.network().is_none() && id.includes(other));
+        let on_networks = all
+            .range(id.start_of_secondaries()..)
+            .map(|(other, _)| other);
+        let on_networks = on_networks.take_while(|other| !id.is_secondary() && id.includes(other));
         all.contains_key(id)
             .then_some(id)
             .into_iter()
@@ -79,7 +80,7 @@ impl Ledger {
             return all;
         }
         let expected = all.iter().position(|((id, _), bound)| {
-            id.network().is_some()
+            id.is_secondary()
                 && bound.pod.interface.as_ref() == Some(&attach.id.interface)
                 && attach.pools.iter().any(|pool| bound.pools.contains(pool))
         });
@@ -94,7 +95,7 @@ impl Ledger {
                     .iter()
                     .any(|address| attach.addresses.contains(address))
             };
-            id.network().is_none()
+            !id.is_secondary()
                 || (attach.id.interface != DEFAULT_INTERFACE
                     && (attach.addresses.is_empty() || has_one()))
         });
@@ -164,8 +165,7 @@ impl Ledger {
                     && spec
                         .and_then(|spec| spec.fixed_for(ordinal, family))
                         .is_none_or(|fixed| fixed == *address)
-                    && (id.network().is_none()
-                        || by.interface.as_deref() != Some(DEFAULT_INTERFACE));
+                    && (!id.is_secondary() || by.interface.as_deref() != Some(DEFAULT_INTERFACE));
                 fits.then_some((by.interface != pod.interface, &by.interface, *address))
             });
             if let Some((.., address)) = candidates.min() {

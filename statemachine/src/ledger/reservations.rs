@@ -180,10 +180,7 @@ impl Ledger {
 
     /// Refuses another reservation in a Namespace that has as many as it may: R5.31.
     fn check_namespace_reservation_limit(&self, id: &ReservationId) -> Result<(), Rejection> {
-        let first = ReservationId {
-            namespace: id.namespace.clone(),
-            name: Name::default(),
-        };
+        let first = ReservationId::start_of_namespace(id.namespace.clone());
         let mut of_namespace = self.tables().reservations().range(first..);
         let last = of_namespace.nth(ReserveSpec::PER_NAMESPACE_MAX - 1);
         if last.is_some_and(|(last, _)| last.namespace == id.namespace) {

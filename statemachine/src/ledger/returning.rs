@@ -71,7 +71,7 @@ fn is_for_other_interface(former: &Holder, claimant: &Holder) -> bool {
     match former {
         Holder::Pod { pod: previous, .. } => previous.interface != pod.interface,
         Holder::Ordinal { id, .. } => {
-            id.network().is_some() == (pod.interface.as_deref() == Some(DEFAULT_INTERFACE))
+            id.is_secondary() == (pod.interface.as_deref() == Some(DEFAULT_INTERFACE))
         }
         Holder::Named { .. } | Holder::Egress { .. } | Holder::Observed { .. } => false,
     }
@@ -108,10 +108,12 @@ impl Ledger {
         let is_marked = match (claimant.holder, claimant.identity) {
             (Holder::Pod { .. }, None) => return true,
             (Holder::Pod { pod, .. }, Some(identity)) => {
-                self.tables().displaced().contains_key(&ReservationId {
-                    namespace: pod.namespace.clone(),
-                    name: identity.clone(),
-                })
+                self.tables()
+                    .displaced()
+                    .contains_key(&ReservationId::from_encoded(
+                        pod.namespace.clone(),
+                        identity.clone(),
+                    ))
             }
             (Holder::Ordinal { id, ordinal, .. }, _) => {
                 return self.has_displaced_ordinal(id, &[*ordinal], pools);
@@ -439,10 +441,7 @@ impl Ledger {
 
     /// Those of a Pod's name or identity, and of the StatefulSet in its name: R27.3, R27.4.
     fn list_candidates_for_pod(&self, pod: &PodRef, identity: Option<&Name>) -> Vec<Candidate> {
-        let in_namespace = |name: Name| ReservationId {
-            namespace: pod.namespace.clone(),
-            name,
-        };
+        let in_namespace = |name: Name| ReservationId::from_encoded(pod.namespace.clone(), name);
 
         let name = identity.unwrap_or(&pod.name);
         let mut all = self.list_set_aside_for(&OwnerKey::Pod(pod.namespace.clone(), name.clone()));

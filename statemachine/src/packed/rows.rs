@@ -2,6 +2,7 @@
 //! interned.
 
 use super::pack::{Pack, Packer, Unpacker, pack_enum, pack_struct};
+use crate::Name;
 use crate::command::Retention;
 use crate::holder::{Holder, PodRef};
 use crate::object::{PoolId, PoolKind, ReservationId, Source};
@@ -60,10 +61,19 @@ pack_struct!(Stamp {
     index: plain,
     at: plain
 });
-pack_struct!(ReservationId {
-    namespace: interned,
-    name: interned
-});
+
+impl Pack for ReservationId {
+    fn pack(&self, to: &mut Packer<'_>) {
+        to.interned(&self.namespace);
+        to.interned(self.encoded_name());
+    }
+
+    fn unpack(from: &mut Unpacker<'_>) -> ReservationId {
+        let namespace: Name = from.take();
+        let name: Name = from.take();
+        ReservationId::from_encoded(namespace, name)
+    }
+}
 
 pack_enum!(Holder {
     0 => Ordinal { id: plain, ordinal: plain, former: plain },

@@ -13,10 +13,8 @@ type Key = (ReservationId, u32);
 type Value = (Option<ReservationId>, (Name, (u64, IpAddr)));
 
 fn set(number: u32) -> ReservationId {
-    ReservationId {
-        namespace: if number < 3 { "".into() } else { "é".into() },
-        name: format!("set-{number}").into(),
-    }
+    let namespace = if number < 3 { "" } else { "é" };
+    ReservationId::for_stateful_set(namespace, format!("set-{number}"))
 }
 
 fn any_key() -> impl Strategy<Value = Key> {
@@ -74,7 +72,7 @@ proptest! {
             prop_assert!(packed.keys_in(bounds.clone()).eq(plain.keys().filter(|key| bounds.contains(*key)).cloned()));
             prop_assert!(packed.range(bounds.clone()).eq(inside));
             let sets = plain.iter().flat_map(|((id, _), (other, _))| [Some(id), other.as_ref()]).flatten();
-            let names: BTreeSet<&Name> = sets.flat_map(|id| [&id.namespace, &id.name]).collect();
+            let names: BTreeSet<&Name> = sets.flat_map(|id| [&id.namespace, id.encoded_name()]).collect();
             prop_assert_eq!(packed.footprint().1, names.len());
         }
         for (key, value) in plain {

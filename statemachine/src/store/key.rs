@@ -92,7 +92,7 @@ mod tests {
             .prop_map(|(kind, name)| PoolId { kind, name })
             .boxed();
         let set = (any_name(), any_name())
-            .prop_map(|(namespace, name)| ReservationId { namespace, name })
+            .prop_map(|(namespace, name)| ReservationId::from_encoded(namespace, name))
             .boxed();
         let address = prop_oneof![
             any::<u32>().prop_map(|n| IpAddr::V4(n.into())),

@@ -52,10 +52,7 @@ pub fn ip(text: &str) -> IpAddr {
 
 /// A StatefulSet in namespace `n`.
 pub fn set(name: &str) -> ReservationId {
-    ReservationId {
-        namespace: "n".into(),
-        name: name.into(),
-    }
+    ReservationId::from_encoded("n", name)
 }
 
 pub fn ip_pool(name: &str) -> PoolId {

@@ -307,10 +307,7 @@ fn egress() -> impl Strategy<Value = Name> {
 }
 
 fn stateful_set() -> impl Strategy<Value = ReservationId> {
-    one_of(&["s", "t", "u"]).prop_map(|name| ReservationId {
-        namespace: "n".into(),
-        name,
-    })
+    one_of(&["s", "t", "u"]).prop_map(|name| ReservationId::for_stateful_set("n", name))
 }
 
 fn address(text: &str) -> IpAddr {
@@ -617,7 +614,7 @@ fn generation() -> impl Strategy<Value = u32> {
 
 /// Binds a Pod of a StatefulSet.
 fn bind(id: ReservationId, ordinal: u32, generation: u32, pools: Vec<Name>) -> Action {
-    let name = format!("{}-{ordinal}", id.name);
+    let name = format!("{}-{ordinal}", id.encoded_name());
     let owner = Owner::Pod(pod(Some((id, ordinal)), name, generation));
     Action::Grant(Grant {
         owner,
@@ -635,7 +632,7 @@ fn grant_pod() -> BoxedStrategy<Action> {
         prop::bool::weighted(0.05),
     )
         .prop_map(|(id, n, g, moved)| {
-            let name = format!("{}-{n}", id.name);
+            let name = format!("{}-{n}", id.encoded_name());
             pod(Some((id, if moved { n + 1 } else { n })), name, g)
         });
     let alone = (0..3_u32, generation()).prop_map(|(n, g)| pod(None, format!("s-{n}"), g));
@@ -903,7 +900,7 @@ fn adopted_address() -> BoxedStrategy<AdoptItem> {
             let pod = g.map(|g| {
                 pod(
                     None,
-                    format!("{}-{}", id.name, ordinal + u32::from(moved)),
+                    format!("{}-{}", id.encoded_name(), ordinal + u32::from(moved)),
                     g,
                 )
             });

@@ -119,10 +119,7 @@ pub fn put_egress(n: u8) -> Action {
 }
 
 fn set(n: u8) -> ReservationId {
-    ReservationId {
-        namespace: name("default"),
-        name: text("set-", n),
-    }
+    ReservationId::for_stateful_set(name("default"), text("set-", n))
 }
 
 pub fn reserve(n: u8, replicas: u32) -> Action {

@@ -9,7 +9,7 @@ use holdfast_statemachine::command::{
     Contiguity, LosePod, OwnerRef, PodOwner, ReleaseGrant, ReservationId, Reserve, ReserveSpec,
     Retention,
 };
-use holdfast_statemachine::floating::{Float, LABEL};
+use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::{Action, Adopt, Ledger, Name, PoolId};
 
 pub const NAMESPACE: &str = "default";
@@ -114,10 +114,7 @@ impl FloatingSet {
 
 fn build_reservation() -> Reserve {
     Reserve {
-        id: ReservationId {
-            namespace: NAMESPACE.into(),
-            name: format!("db@{LABEL}").into(),
-        },
+        id: ReservationId::for_stateful_set(NAMESPACE, "db").for_floating_ips(),
         uid: "db".into(),
         spec: ReserveSpec {
             start: 0,

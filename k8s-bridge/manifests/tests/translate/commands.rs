@@ -180,13 +180,7 @@ fn a_sets_pod_is_bound_to_the_ordinal_of_its_name() {
             namespace: "db".into(),
             name: "pg-11".into(),
             uid: "db/pg-11".into(),
-            ordinal: Some((
-                ReservationId {
-                    namespace: "db".into(),
-                    name: "pg".into(),
-                },
-                11,
-            )),
+            ordinal: Some((ReservationId::for_stateful_set("db", "pg"), 11)),
             ..PodOwner::default()
         });
         vec![Action::Grant(Grant {
@@ -459,10 +453,7 @@ fn an_external_pool_selects_nodes() {
 
 #[test]
 fn a_pod_found_by_name_is_bound_if_it_may_use_its_ordinals_addresses() {
-    let id = ReservationId {
-        namespace: "db".into(),
-        name: "pg".into(),
-    };
+    let id = ReservationId::for_stateful_set("db", "pg");
     let own = format!("{POOLS}: a");
     let runs = "status: {phase: Running, podIPs: [{ip: 10.0.0.5}]}";
     let elsewhere = runs.replace("10.0.0.5", "10.0.0.6");
@@ -577,10 +568,7 @@ fn a_pod_found_by_name_is_bound_if_it_may_use_its_ordinals_addresses() {
 /// address yet.
 #[test]
 fn a_pod_that_starts_may_use_the_pools_that_its_namespace_named_before() {
-    let id = ReservationId {
-        namespace: "db".into(),
-        name: "pg".into(),
-    };
+    let id = ReservationId::for_stateful_set("db", "pg");
     let held = [("10.0.0.5".parse().expect("is one"), "held".into())].into();
     let pools = |text: &str, is_rolled_out| {
         let manifests = read_text("x.yaml", text).expect("it reads");

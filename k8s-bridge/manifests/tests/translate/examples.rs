@@ -133,10 +133,7 @@ fn the_examples_come_to_what_their_comments_say() {
     applied(&mut ledger, &examples(), 1);
     let tables = ledger.tables();
     let held = |namespace: &str, name: &str| {
-        let id = ReservationId {
-            namespace: namespace.into(),
-            name: name.into(),
-        };
+        let id = ReservationId::for_stateful_set(namespace, name);
         let text = |holding: Holding| format!("{} {}", holding.ordinal, holding.address);
         ledger
             .holdings(&id)
@@ -270,10 +267,7 @@ fn what_the_comments_invite_to_does_what_they_say() {
     let mut ledger = build_ledger();
     applied(&mut ledger, &examples(), 1);
     let first_of = |ledger: &Ledger, namespace: &str, name: &str| {
-        let id = ReservationId {
-            namespace: namespace.into(),
-            name: name.into(),
-        };
+        let id = ReservationId::for_stateful_set(namespace, name);
         let held = ledger.holdings(&id);
         (
             held.first()

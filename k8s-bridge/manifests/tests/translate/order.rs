@@ -158,10 +158,7 @@ fn deletions_are_ordered_to_avoid_needless_moves_and_retirements() {
         ),
         (ObjectId::Node("n".into()), uid()),
         (
-            ObjectId::Reservation(ReservationId {
-                namespace: "db".into(),
-                name: "pg".into(),
-            }),
+            ObjectId::Reservation(ReservationId::for_stateful_set("db", "pg")),
             uid(),
         ),
         (ObjectId::Pod("db".into(), "pg-0".into()), uid()),
@@ -211,10 +208,7 @@ fn pod_grants_and_adopted_reservations_are_pruned_too() {
         Action::PutPool { put, .. } => put.pool.clone(),
         other => panic!("{other:?}"),
     };
-    let id = ReservationId {
-        namespace: "db".into(),
-        name: "pg".into(),
-    };
+    let id = ReservationId::for_stateful_set("db", "pg");
     let pod = |name: &str| PodOwner {
         namespace: "db".into(),
         name: name.into(),

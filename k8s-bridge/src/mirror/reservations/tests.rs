@@ -51,10 +51,7 @@ fn key() -> Key {
 }
 
 fn id() -> ReservationId {
-    ReservationId {
-        namespace: "db".into(),
-        name: "pg".into(),
-    }
+    ReservationId::for_stateful_set("db", "pg")
 }
 
 impl Fixture {

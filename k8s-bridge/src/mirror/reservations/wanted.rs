@@ -10,7 +10,6 @@ use holdfast_k8s_status::{
 use holdfast_k8s_translate::floating;
 use holdfast_k8s_translate::{ObjectLookup, served_networks};
 use holdfast_statemachine::command::{ObjectId, ReservationId, Retention};
-use holdfast_statemachine::floating::LABEL;
 use holdfast_statemachine::row::ReservationRow;
 use holdfast_statemachine::{Ledger as Rows, Millis, Mode, Name, PoolId, Revision, Source};
 use jiff::Timestamp;
@@ -58,7 +57,7 @@ fn has_unchecked_floating_pod(
         let spec = rows
             .tables()
             .reservations()
-            .get(&set.on_network(LABEL))?
+            .get(&set.for_floating_ips())?
             .spec
             .as_ref()?;
         Some(spec.start..spec.start.saturating_add(spec.replicas))
@@ -173,7 +172,7 @@ pub fn build_desired_reservation(
     }
     let pods = feedback.floating.list_for_set(key);
     put_floating_states(&mut status, pods, present.is_some_and(is_hosted), times.now);
-    ledger.read(|rows| status.name_previous_floating_ips(rows, &id.on_network(LABEL)));
+    ledger.read(|rows| status.name_previous_floating_ips(rows, &id.for_floating_ips()));
 
     let mut status = serde_json::to_value(status)
         .expect("a status holds only numbers, texts and lists, which are JSON");

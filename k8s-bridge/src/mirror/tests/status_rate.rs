@@ -215,10 +215,7 @@ async fn make_sets_in_a_loop(fixture: &Fixture, seconds: u64) -> u64 {
             &stateful_set_in("loop", &name, 1, 0),
         )]);
         sleep(Duration::from_millis(100)).await;
-        let id = ReservationId {
-            namespace: "loop".into(),
-            name: name.as_str().into(),
-        };
+        let id = ReservationId::for_stateful_set("loop", name.as_str());
         fixture
             .ledger
             .apply(vec![Action::ReleaseReservation(ReleaseReservation {

@@ -46,10 +46,7 @@ fn pod_in(
 }
 
 async fn fill(served: &TestServer) {
-    let set = ReservationId {
-        namespace: "default".into(),
-        name: "web".into(),
-    };
+    let set = ReservationId::for_stateful_set("default", "web");
     let Action::Reserve(web) = reserve("web", 2, "p") else {
         panic!("it reserves")
     };
@@ -281,10 +278,7 @@ fn reserve_with(
 }
 
 fn set(name: &str) -> ReservationId {
-    ReservationId {
-        namespace: "default".into(),
-        name: name.into(),
-    }
+    ReservationId::from_encoded("default", name)
 }
 
 /// Asserts that each name has one explanation, with this text.

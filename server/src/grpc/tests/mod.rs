@@ -81,10 +81,7 @@ fn grant(owner: &str, pool: &str) -> Action {
 
 pub(super) fn reserve(name: &str, replicas: u32, pool: &str) -> Action {
     Action::Reserve(Reserve {
-        id: ReservationId {
-            namespace: "default".into(),
-            name: name.into(),
-        },
+        id: ReservationId::from_encoded("default", name),
         uid: format!("uid-{name}").into(),
         spec: ReserveSpec {
             start: 0,

@@ -196,10 +196,7 @@ async fn a_reservation_is_returned_whole_or_paginated() {
 #[tokio::test]
 async fn ordinals_of_a_previous_stateful_set_show_their_retention_rule() {
     let served = TestServer::start().await;
-    let set = ReservationId {
-        namespace: "default".into(),
-        name: "web".into(),
-    };
+    let set = ReservationId::for_stateful_set("default", "web");
     let pod = PodOwner {
         namespace: "default".into(),
         name: "web-1".into(),

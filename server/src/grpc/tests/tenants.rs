@@ -12,10 +12,7 @@ use super::mock_replica::TestServer;
 use super::{explain, ip_pool, reserve};
 
 fn web() -> ReservationId {
-    ReservationId {
-        namespace: "default".into(),
-        name: "web".into(),
-    }
+    ReservationId::for_stateful_set("default", "web")
 }
 
 #[tokio::test]

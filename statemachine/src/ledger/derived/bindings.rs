@@ -35,7 +35,7 @@ fn parse_statefulset_pod_name(name: &str) -> Option<(&str, u32)> {
 
 fn name_encodes_ordinal(pod: &PodRef, (id, ordinal): &Ordinal) -> bool {
     pod.namespace == id.namespace
-        && parse_statefulset_pod_name(&pod.name) == Some((&id.name, *ordinal))
+        && parse_statefulset_pod_name(&pod.name) == Some((id.encoded_name(), *ordinal))
 }
 
 fn bound_pod(tables: &Tables, at: &Ordinal) -> Option<PodRef> {
@@ -71,15 +71,8 @@ impl Bindings {
         namespace: &str,
         name: &str,
     ) -> Option<Ordinal> {
-        let parsed = parse_statefulset_pod_name(name).map(|(set, n)| {
-            (
-                ReservationId {
-                    namespace: namespace.into(),
-                    name: set.into(),
-                },
-                n,
-            )
-        });
+        let parsed = parse_statefulset_pod_name(name)
+            .map(|(set, n)| (ReservationId::for_stateful_set(namespace, set), n));
         let mut candidates = parsed
             .into_iter()
             .chain(self.by_name.get(name_hash(namespace, name)));
@@ -138,13 +131,7 @@ mod tests {
     use crate::row::{OrdinalRow, Stamp};
 
     fn at(ordinal: u32) -> Ordinal {
-        (
-            ReservationId {
-                namespace: "default".into(),
-                name: "db".into(),
-            },
-            ordinal,
-        )
+        (ReservationId::for_stateful_set("default", "db"), ordinal)
     }
 
     #[test]

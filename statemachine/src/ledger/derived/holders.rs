@@ -115,7 +115,7 @@ impl Holders {
     ) -> impl Iterator<Item = IpAddr> + 'a {
         let on_networks = self
             .cooling
-            .iter_from(&(OwnerKey::Reservation(set.on_network("")), LOWEST));
+            .iter_from(&(OwnerKey::Reservation(set.start_of_secondaries()), LOWEST));
         let on_networks = on_networks.take_while(
             |(owner, _)| matches!(owner, OwnerKey::Reservation(id) if set.includes(id)),
         );

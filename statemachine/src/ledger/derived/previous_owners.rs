@@ -22,10 +22,7 @@ pub(in crate::ledger) fn locate_owner(owner: &Holder) -> (ReservationId, u32) {
         }
     };
     (
-        ReservationId {
-            namespace: namespace_of(owner),
-            name,
-        },
+        ReservationId::from_encoded(namespace_of(owner), name),
         ordinal,
     )
 }

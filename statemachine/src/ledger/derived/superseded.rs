@@ -100,10 +100,7 @@ impl Superseded {
 #[test]
 fn replacing_all_pods_in_any_order_tests_each_address_a_few_times() {
     const PODS: u32 = 1_000;
-    let id = ReservationId {
-        namespace: "n".into(),
-        name: "s".into(),
-    };
+    let id = ReservationId::for_stateful_set("n", "s");
     let pool = PoolId {
         kind: crate::PoolKind::IpPool,
         name: "old".into(),

@@ -294,10 +294,10 @@ impl Model {
     ) -> Result<Vec<InterfaceAddress>, Rejection> {
         let attach = &command.attach;
         let pools = self.known_pools(&command.attach)?;
-        let id = ReservationId {
-            namespace: attach.pod.namespace.clone(),
-            name: format!("ipamclaim:{}", command.claim).into(),
-        };
+        let id = ReservationId::from_encoded(
+            attach.pod.namespace.clone(),
+            format!("ipamclaim:{}", command.claim),
+        );
         let row = self
             .reservations
             .get(&id)

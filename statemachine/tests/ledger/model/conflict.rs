@@ -120,10 +120,10 @@ impl Model {
             (UserKind::IpamClaim, Holder::Ordinal { id, .. }) => users.iter().any(|it| {
                 it.kind == UserKind::IpamClaim
                     && it.namespace == id.namespace
-                    && id.name == format!("ipamclaim:{}", it.name)
+                    && *id.encoded_name() == format!("ipamclaim:{}", it.name)
             }),
             (UserKind::VmPod, Holder::Ordinal { id, .. }) => {
-                id.namespace == user.namespace && id.name.starts_with("ipamclaim:")
+                id.namespace == user.namespace && id.encoded_name().starts_with("ipamclaim:")
             }
             (UserKind::VmPod, Holder::Pod { pod, .. }) => {
                 pod.namespace == user.namespace && pod.name == user.name

@@ -48,7 +48,7 @@ impl Model {
     }
 
     fn floats(&self, uid: &Name) -> bool {
-        self.all_bound_where(|bound| bound.pod.uid == *uid).iter().any(|(id, _)| id.name.ends_with("@floating_ip"))
+        self.all_bound_where(|bound| bound.pod.uid == *uid).iter().any(|(id, _)| id.encoded_name().ends_with("@floating_ip"))
             || self.grants.values().any(|row| matches!(&row.holder, Holder::Pod { pod, .. } if pod.uid == *uid && pod.interface.as_deref() == Some("floating_ip")))
     }
 

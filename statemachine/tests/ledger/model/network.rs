@@ -10,7 +10,8 @@ use super::Model;
 
 /// Whether two reservations belong to one StatefulSet: R24.1.
 fn are_siblings(a: &ReservationId, b: &ReservationId) -> bool {
-    a.namespace == b.namespace && a.name.split('@').next() == b.name.split('@').next()
+    a.namespace == b.namespace
+        && a.encoded_name().split('@').next() == b.encoded_name().split('@').next()
 }
 
 impl Model {
@@ -61,7 +62,7 @@ impl Model {
         if self.clock.rules < 2 {
             return all;
         }
-        for at in all.iter().filter(|(id, _)| id.name.contains('@')) {
+        for at in all.iter().filter(|(id, _)| id.encoded_name().contains('@')) {
             let bound = self.binding(at);
             let names_a_pool = attach.pools.iter().any(|pool| bound.pools.contains(pool));
             if names_a_pool && bound.pod.interface.as_ref() == Some(&attach.id.interface) {
@@ -75,7 +76,7 @@ impl Model {
                 .any(|address| self.addresses_of(id, *ordinal).contains(address));
             let is_passed_over =
                 attach.id.interface == "eth0" || (!attach.addresses.is_empty() && !has_one);
-            !(id.name.contains('@') && is_passed_over)
+            !(id.encoded_name().contains('@') && is_passed_over)
         });
         all
     }
@@ -131,7 +132,8 @@ impl Model {
                 let is_given = pools
                     .iter()
                     .any(|name| *name == row.pool.name && row.pool.kind == id.pool_kind());
-                let is_default = id.name.contains('@') && by.interface.as_deref() == Some("eth0");
+                let is_default =
+                    id.encoded_name().contains('@') && by.interface.as_deref() == Some("eth0");
                 if is_own && is_given && self.gives(&row.pool, address) && !is_default {
                     candidates.push((by.interface != pod.interface, by.interface.clone(), address));
                 }

@@ -38,10 +38,10 @@ fn displaced_key(owner: &Holder, identity: Option<&Name>) -> Option<ReservationI
         Holder::Pod { pod, .. } => identity.unwrap_or(&pod.name).clone(),
         _ => return None,
     };
-    Some(ReservationId {
-        namespace: owner.namespace()?.clone(),
+    Some(ReservationId::from_encoded(
+        owner.namespace()?.clone(),
         name,
-    })
+    ))
 }
 
 impl Model {

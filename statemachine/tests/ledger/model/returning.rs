@@ -108,7 +108,7 @@ impl Model {
                     former.interface != pod.interface
                 }
                 (Holder::Ordinal { id, .. }, Holder::Pod { pod, .. }) => {
-                    id.name.contains('@') == (pod.interface.as_deref() == Some("eth0"))
+                    id.encoded_name().contains('@') == (pod.interface.as_deref() == Some("eth0"))
                 }
                 _ => false,
             };

@@ -8,10 +8,7 @@ use holdfast_statemachine::{Action, Command, Entry, Millis, Source};
 use super::Model;
 
 pub(super) fn doubt_key() -> ReservationId {
-    ReservationId {
-        namespace: "_".into(),
-        name: "time_in_doubt".into(),
-    }
+    ReservationId::from_encoded("_", "time_in_doubt")
 }
 
 impl Model {

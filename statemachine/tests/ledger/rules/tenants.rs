@@ -101,10 +101,7 @@ fn each_namespace_has_its_own_quota<M: Machine>() {
     fixture.pool(p("", Some(2)));
     fixture.hold("p", &["10.0.0.18", "10.0.0.19"]);
     let reserve = |fixture: &mut Fixture<M>, namespace: &str, replicas| {
-        let id = ReservationId {
-            namespace: namespace.into(),
-            name: "s".into(),
-        };
+        let id = ReservationId::for_stateful_set(namespace, "s");
         fixture
             .act(Action::Reserve(Reserve {
                 id,
@@ -330,10 +327,7 @@ fn lists_are_bounded<M: Machine>() {
 fn a_namespace_has_a_bounded_number_of_reservations() {
     let mut fixture = Fixture::<Ledger>::new();
     let reserve = |namespace: &str, n: usize| {
-        let id = ReservationId {
-            namespace: namespace.into(),
-            name: format!("s{n}").into(),
-        };
+        let id = ReservationId::for_stateful_set(namespace, format!("s{n}"));
         Action::Reserve(Reserve {
             id,
             uid: "u".into(),

@@ -96,7 +96,7 @@ pub fn loss(batch: usize) -> BoxedStrategy<Vec<Step>> {
                 .chain(binds)
                 .map(|action| (0, action));
             let gone = ends.into_iter().flat_map(|(n, generation, node, grace)| {
-                let pod = format!("{}-{n}", id.name);
+                let pod = format!("{}-{n}", id.encoded_name());
                 let uid = format!("{pod}.{generation}").into();
                 let owner = OwnerRef::Pod(id.namespace.clone(), pod.into());
                 let release = Action::ReleaseGrant(ReleaseGrant {
@@ -105,7 +105,7 @@ pub fn loss(batch: usize) -> BoxedStrategy<Vec<Step>> {
                     revision: None,
                 });
                 [
-                    (0, lost(&id.name, n, generation, node, grace)),
+                    (0, lost(id.encoded_name(), n, generation, node, grace)),
                     (0, release),
                 ]
             });

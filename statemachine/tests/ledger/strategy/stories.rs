@@ -161,7 +161,7 @@ pub fn succession(batch: usize) -> BoxedStrategy<Vec<Step>> {
         };
         let bind = || (pods(), just_pools()).prop_map(|((id, n, g), pools)| bind(id, n, g, pools));
         let unbind = pods().prop_map(|(id, n, g)| {
-            let name = format!("{}-{n}", id.name);
+            let name = format!("{}-{n}", id.encoded_name());
             let uid = format!("{name}.{g}").into();
             let owner = OwnerRef::Pod(id.namespace, name.into());
             Action::ReleaseGrant(ReleaseGrant {

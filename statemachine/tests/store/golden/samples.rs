@@ -152,10 +152,7 @@ fn external_pool() -> PoolId {
 }
 
 fn set() -> ReservationId {
-    ReservationId {
-        namespace: n("shop"),
-        name: n("db"),
-    }
+    ReservationId::for_stateful_set(n("shop"), n("db"))
 }
 
 fn stamp() -> Stamp {

@@ -138,12 +138,18 @@ impl Rows {
                 self.kept.insert(address);
             }
             (Key::Reservation(id), Row::Reservation(row)) => {
-                self.reservations
-                    .insert((id.namespace.to_string(), id.name.to_string()), row);
+                self.reservations.insert(
+                    (id.namespace.to_string(), id.encoded_name().to_string()),
+                    row,
+                );
             }
             (Key::Ordinal((id, ordinal)), Row::Ordinal(row)) => {
                 self.ordinals.insert(
-                    (id.namespace.to_string(), id.name.to_string(), ordinal),
+                    (
+                        id.namespace.to_string(),
+                        id.encoded_name().to_string(),
+                        ordinal,
+                    ),
                     row,
                 );
             }
@@ -197,7 +203,7 @@ fn held(holder: Holder) -> Held {
             former,
         } => Held::Ordinal {
             namespace: id.namespace.to_string(),
-            name: id.name.to_string(),
+            name: id.encoded_name().to_string(),
             ordinal,
             former,
         },
