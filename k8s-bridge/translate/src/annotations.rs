@@ -31,7 +31,7 @@ use holdfast_statemachine::command::{
 use holdfast_statemachine::row::AllocationOrder;
 use holdfast_statemachine::{BadSelector, Millis, Name, Range, pool_spec};
 
-use super::{duration, labels};
+use super::duration;
 
 /// The pools that Pods allocate from.
 pub const POOLS: &str = "ipam.antrea.io/ippools";
@@ -256,6 +256,12 @@ fn split_prefix(name: &str) -> Option<(&str, &str)> {
     name.split_once('/')
 }
 
+/// The labels that Holdfast reads on the supported kinds. As annotations, they have no effect.
+pub(super) const SUPPORTED_LABELS: [&str; 2] = [
+    "holdfast.dev/exclude-from-witnesses",
+    "holdfast.dev/self-repair",
+];
+
 /// Whether any rule reads an annotation of this name, if only to warn that it has no effect.
 pub fn is_read(name: &str) -> bool {
     split_prefix(name).is_some_and(|(prefix, own_name)| {
@@ -309,7 +315,7 @@ pub(super) fn why_ignored(name: &str, site: Site) -> Option<String> {
     if let Some(places) = describe_other_sites(name, site) {
         return Some(format!("has no effect here: it applies only to {places}"));
     }
-    if labels::is_supported(name) {
+    if SUPPORTED_LABELS.contains(&name) {
         return Some("has no effect as an annotation: write it under labels".to_owned());
     }
     if name == FLOATING_IP_GATE {

@@ -11,8 +11,9 @@ use holdfast_statemachine::floating::Float;
 use holdfast_statemachine::{Family, Name, address, pool_spec};
 
 use super::annotations::{self, FIRST_FLOATING_IPS, FLOATING_POOLS, Fault};
-use super::identity::{check_identity, find_ordinal, find_ordinal_of_orphan, is_gone};
-use super::networks::ObjectLookup;
+use super::identity::{check_identity, is_gone};
+use super::lookup::ObjectLookup;
+use super::ordinal::{find_ordinal, find_ordinal_of_orphan};
 use super::uid::uid;
 use super::validation::Diagnostics;
 use super::{namespace, pool};

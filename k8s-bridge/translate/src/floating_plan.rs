@@ -7,7 +7,7 @@ use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_statemachine::floating::Float;
 
 use super::floating;
-use super::networks::ManifestLookup;
+use super::lookup::ManifestLookup;
 
 /// The commands for the Pods with floating IPs, the oldest Pod first. Propose them after those of
 /// [`plan`](super::plan) and after the deletions, because the ledger keeps no waiting request of a

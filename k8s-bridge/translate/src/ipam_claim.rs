@@ -9,10 +9,12 @@ use holdfast_k8s_objects::{IpamClaim, Kind, Namespace, Network, Object, ObjectMe
 use holdfast_statemachine::command::{Contiguity, ReservationId, Reserve, ReserveSpec, Retention};
 use holdfast_statemachine::{Family, Name, address};
 
-use super::networks::{NetworkIpam, ObjectLookup, find_network, parse_ipam};
+use super::accepted::Accepted;
+use super::lookup::ObjectLookup;
+use super::networks::{NetworkIpam, find_network, parse_ipam};
 use super::uid::uid;
 use super::validation::Diagnostics;
-use super::{Accepted, annotations, namespace};
+use super::{annotations, namespace};
 
 /// The key by which a network opts in. KubeVirt's controller reads it only at the top level of the
 /// configuration.

@@ -7,21 +7,11 @@ use holdfast_k8s_objects::problem::did_you_mean;
 use holdfast_k8s_objects::spelling::closest_match;
 use holdfast_statemachine::Name;
 
-use super::annotations::{self, Site};
-
-/// The labels that Holdfast reads on the supported kinds.
-const SUPPORTED: [&str; 2] = [
-    "holdfast.dev/exclude-from-witnesses",
-    "holdfast.dev/self-repair",
-];
-
-pub(super) fn is_supported(key: &str) -> bool {
-    SUPPORTED.contains(&key)
-}
+use super::annotations::{self, SUPPORTED_LABELS, Site};
 
 /// Whether a label may cause a warning. A cache can drop the others.
 pub fn is_suspect_label(key: &str) -> bool {
-    !is_supported(key) && (annotations::is_read(key) || is_multus_annotation(key))
+    !SUPPORTED_LABELS.contains(&key) && (annotations::is_read(key) || is_multus_annotation(key))
 }
 
 fn is_multus_annotation(key: &str) -> bool {
@@ -46,8 +36,8 @@ pub(super) fn why_ignored(
     };
     let Some(meant) = meant else {
         let own_name = |key: &'static str| key.split_once('/').map_or(key, |(_, name)| name);
-        let resembled = closest_match(key.split_once('/')?.1, SUPPORTED.map(own_name))?;
-        let label = SUPPORTED
+        let resembled = closest_match(key.split_once('/')?.1, SUPPORTED_LABELS.map(own_name))?;
+        let label = SUPPORTED_LABELS
             .into_iter()
             .find(|label| own_name(label) == resembled);
         return Some(format!("is not a known label{}", did_you_mean(label)));

@@ -6,9 +6,10 @@
 //! `creationTimestamp`, then name. Objects without a timestamp follow in input order.
 //!
 //! The meaning of each field and annotation is documented in the module that reads it:
-//! [`annotations`], `namespace`, `networks`, `pool`, `node`, `pod`, `identity`, `stateful_set`,
-//! `ipam_claim`, [`record`], `egress`, `steering`, `cilium`. The tests start from manifests, so
-//! they are in `k8s-bridge/manifests/tests/translate`.
+//! [`annotations`], `namespace`, `networks`, `pool`, `node`, `pod`, `ordinal`, `identity`,
+//! `stateful_set`, `ipam_claim`, [`record`], `egress`, `steering`, `cilium`. They find other objects
+//! through `lookup`. The tests start from manifests, so they are in
+//! `k8s-bridge/manifests/tests/translate`.
 
 mod accepted;
 mod annotation_values;
@@ -21,9 +22,11 @@ mod floating_plan;
 mod identity;
 mod ipam_claim;
 mod labels;
+mod lookup;
 mod namespace;
 mod networks;
 mod node;
+mod ordinal;
 mod pod;
 mod pod_keys;
 mod pool;
@@ -49,16 +52,17 @@ pub use accepted::Accepted;
 pub use cilium::{CiliumRequest, is_managed_policy, parse_cilium_request};
 pub use egress::{egress_selectors, parse_steering_leniently, shared_with};
 pub use floating_plan::plan_floating_pods;
-pub use identity::parse_identity;
+pub use identity::{is_gone as pod_is_gone, parse_identity};
 pub use ipam_claim::{
     ClaimReference, find_claimed_interface, find_unclaimed_interface, is_claim_with_addresses,
     is_launcher_of_claim, list_claim_names,
 };
 pub use labels::is_suspect_label;
-pub use networks::ObjectLookup;
+pub use lookup::ObjectLookup;
+pub use ordinal::{find_ordinal, split_pod_name};
 pub use pod::{
-    PodRequest, Remains, find_ordinal, is_gone as pod_is_gone, member, named_and_used,
-    names_others, pod_request, remains, requests_address, split_pod_name,
+    PodRequest, Remains, member, named_and_used, names_others, pod_request, remains,
+    requests_address,
 };
 pub use pod_keys::check_pod_keys;
 pub use pool::check_range_count;
@@ -71,7 +75,7 @@ use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::steering::Balance;
 use holdfast_k8s_objects::{Kind, LabelSelector, Namespace, Object, ObjectRef};
 
-use networks::ManifestLookup;
+use lookup::ManifestLookup;
 use uid::uid;
 use validation::Diagnostics;
 
@@ -433,7 +437,7 @@ pub fn declared(object: &Object) -> Option<(ObjectId, Name)> {
     let id = match object {
         Object::Namespace(_) | Object::Network(_) | Object::CiliumPolicy(_) => return None,
         Object::IpamClaim(_) => ObjectId::Reservation(ipam_claim::claim_id(metadata)),
-        Object::Pod(pod) if pod::is_gone(pod) => return None,
+        Object::Pod(pod) if pod_is_gone(pod) => return None,
         Object::IpPool(_) => ObjectId::Pool(PoolId {
             kind: PoolKind::IpPool,
             name,

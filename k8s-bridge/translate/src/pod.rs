@@ -15,10 +15,11 @@ use holdfast_statemachine::command::{
 use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::{Action, Family, Millis, Name, PoolKind, address};
 
-use super::identity::{check_identity, find_ordinal_of_orphan, owning_stateful_set, parse_ordinal};
-pub use super::identity::{find_ordinal, is_gone, split_pod_name};
+use super::identity::{check_identity, is_gone};
 use super::ipam_claim::{ClaimReference, list_pod_claims};
-use super::networks::{Layout, ObjectLookup, ReservedNetwork};
+use super::lookup::ObjectLookup;
+use super::networks::{Layout, ReservedNetwork};
+use super::ordinal::{find_ordinal, find_ordinal_of_orphan, owning_stateful_set, parse_ordinal};
 use super::translated::Warning;
 use super::uid::uid;
 use super::validation::Diagnostics;

@@ -14,7 +14,8 @@ use holdfast_statemachine::{Family, Name, PoolId, PoolKind, Source, address};
 use serde::{Deserialize, Serialize};
 
 use super::annotations::{self, Fault, RECORD};
-use super::identity::{parse_identity, split_pod_name};
+use super::identity::parse_identity;
+use super::ordinal::split_pod_name;
 use super::uid::uid;
 
 /// The most addresses of a record: a dual-stack StatefulSet with the default limit of replicas.

@@ -10,10 +10,12 @@ use holdfast_statemachine::command::{
 };
 use holdfast_statemachine::{Action, Name};
 
-use super::networks::{Layout, ObjectLookup};
+use super::accepted::Accepted;
+use super::lookup::ObjectLookup;
+use super::networks::Layout;
 use super::uid::uid;
 use super::validation::Diagnostics;
-use super::{Accepted, annotations, duration, floating, namespace};
+use super::{annotations, duration, floating, namespace};
 
 /// The maximum number of replicas that the ledger reserves addresses for.
 const REPLICAS_MAX: u32 = 1_000_000;

@@ -18,7 +18,7 @@ use ipnet::IpNet;
 use super::annotations::{
     self, BALANCE, DESTINATIONS, DESTINATIONS_MAX, EXCLUDED_DESTINATIONS, Fault, SOURCE_PORTS,
 };
-use super::networks::ObjectLookup;
+use super::lookup::ObjectLookup;
 use super::pool;
 use super::validation::Diagnostics;
 

@@ -9,8 +9,8 @@ use holdfast_statemachine::command::{Operator, Requirement, Selector};
 use holdfast_statemachine::{Action, Name};
 
 use super::annotations::{self, Fault, Site};
-use super::identity::owning_stateful_set;
 use super::labels;
+use super::ordinal::owning_stateful_set;
 use super::translated::{Translated, Warning};
 
 /// Collects the problems and warnings of one object, so that all of them are reported at once.
