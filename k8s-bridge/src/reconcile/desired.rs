@@ -1,5 +1,6 @@
 //! The desired state: the ledger actions that the cached objects call for.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -474,32 +475,42 @@ fn build_deletion(object: ObjectId, uid: Name) -> Action {
         .action
 }
 
-/// Objects go kind by kind, and within a kind in the order of their creation. Pods that follow
-/// their StatefulSets go right after these, and IPAMClaims that have IPs right before. Deletions go
-/// last and kind by kind in the opposite order, Egresses first and pools last.
-fn proposal_order(
-    desired: &Desired,
-    has_newer_template: bool,
-) -> (bool, i64, Option<Timestamp>, Key) {
-    let is_deletion = desired.live.is_none();
-    let object = desired
-        .live
-        .as_ref()
-        .and_then(|live| live.object.as_ref().ok());
-    let kind = if has_newer_template {
-        Kind::StatefulSet as i64 * 2 + 1
+/// A step in the order of proposals.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    /// Objects are declared kind by kind.
+    Declare(Kind, Slot),
+    /// Deletions go last, and in the opposite order: Egresses first and pools last.
+    Delete(Reverse<Kind>),
+}
+
+/// An object's place relative to the objects of a kind.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Slot {
+    Before,
+    With,
+    After,
+}
+
+/// Objects go step by step, and within a step in the order of their creation.
+fn proposal_order(desired: &Desired, has_newer_template: bool) -> (Step, Option<Timestamp>, Key) {
+    let key = desired.key.clone();
+    let Some(live) = &desired.live else {
+        return (Step::Delete(Reverse(key.kind)), None, key);
+    };
+    let object = live.object.as_ref().ok();
+
+    let step = if has_newer_template {
+        // Bound first, the Pod would seem to use the IP that its ordinal is about to give up.
+        Step::Declare(Kind::StatefulSet, Slot::After)
     } else if object.is_some_and(translate::is_claim_with_addresses) {
-        Kind::StatefulSet as i64 * 2 - 1
+        // Its IPs may be in use, so no StatefulSet may get them first.
+        Step::Declare(Kind::StatefulSet, Slot::Before)
     } else {
-        desired.key.kind as i64 * 2
+        Step::Declare(key.kind, Slot::With)
     };
     let created = object.and_then(|object| object.metadata().creation_timestamp);
-    (
-        is_deletion,
-        if is_deletion { -kind } else { kind },
-        created,
-        desired.key.clone(),
-    )
+    (step, created, key)
 }
 
 /// The variants of [`Kind`] are in the order in which the ledger must learn of objects.

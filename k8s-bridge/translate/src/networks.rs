@@ -171,6 +171,7 @@ impl Layout {
         if self.networks.is_empty() {
             return;
         }
+
         let family = |pool: &Name| {
             let gateway = find_ip_pool(pool, lookup)
                 .and_then(|pool| address::parse(&pool.spec.subnet_info?.gateway).ok());
@@ -178,19 +179,26 @@ impl Layout {
         };
         let firsts = Family::ALL.map(|of| annotated.iter().find(|pool| family(pool) == of));
         for first in firsts.iter().flatten() {
-            let names = |network: &ReservedNetwork| network.pools.contains(first);
+            let uses_pool = |network: &ReservedNetwork| network.pools.contains(first);
+            // A block serves one network.
+            if self.served.iter().any(uses_pool) {
+                continue;
+            }
+
+            // A network that has a reservation of its own keeps it, if another can take the block.
             let lacks_block = |network: &ReservedNetwork| {
-                names(network) && !lookup.is_reserved(&set.on_network(&network.label))
+                uses_pool(network) && !lookup.is_reserved(&set.on_network(&network.label))
             };
             let at = self
                 .networks
                 .iter()
                 .position(lacks_block)
-                .or_else(|| self.networks.iter().position(names));
-            if let Some(at) = at.filter(|_| !self.served.iter().any(names)) {
+                .or_else(|| self.networks.iter().position(uses_pool));
+            if let Some(at) = at {
                 self.served.push(self.networks.remove(at));
             }
         }
+
         let named_by = |networks: &[ReservedNetwork], pool: &Name| {
             networks.iter().any(|network| network.pools.contains(pool))
         };
