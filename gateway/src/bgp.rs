@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt::Write;
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::{BgpPeer, SpeakerConfig};
+use holdfast_gateway_core::{BgpPeer, SpeakerConfig};
 use holdfast_statemachine::Name;
 
 use crate::metrics::Metrics;

@@ -7,10 +7,9 @@ use std::time::Instant;
 
 use holdfast_api::ports::{SHARED_BLOCK, SourcePorts};
 use holdfast_api::v1;
-use holdfast_bridge::gateway::Cluster;
+use holdfast_gateway_core::{Cluster, IpOwner, IpState};
 use holdfast_k8s_objects::steering::Balance;
-use holdfast_k8s_selection::{PodSelection, is_floating_owner};
-use holdfast_k8s_status::Realised;
+use holdfast_k8s_selection::{FLOATING_PLACEHOLDER, PodSelection};
 use holdfast_statemachine::{Name, PoolKind};
 use ipnet::IpNet;
 
@@ -70,7 +69,7 @@ impl Explainer<'_> {
                     .is_some_and(|target| target.uid == uid)
         })?;
         Some(v1::DestinationRoute {
-            egress: item.egress.to_string(),
+            egress: item.owner.to_string(),
             source: item.address.to_string(),
             egress_node: node.to_string(),
             realised: self.states.hosts_by_ip().contains_key(&item.address),
@@ -186,6 +185,8 @@ impl Explainer<'_> {
         let node = &pod.node;
         let egress_node = route.egress_node.as_str();
         let egress = (!route.egress.is_empty()).then(|| Name::from(route.egress.as_str()));
+        let is_floating =
+            route.egress == FLOATING_PLACEHOLDER || IpOwner::parse(&route.egress).is_pod();
         let exempt = destination
             .filter(|to| !self.are_floating_peers(&route.source, *to))
             .and_then(|to| self.find_exemption(node, address, to));
@@ -211,19 +212,15 @@ impl Explainer<'_> {
             (None, _) => {
                 "No Egress applies to this traffic, so the CNI decides the source IP.".to_owned()
             }
-            (Some(egress), _)
+            (Some(_), _)
                 if !self.routes.is_connected(node) && !self.has_only_long_lease(node, &route) =>
             {
-                let what = if is_floating_owner(egress) {
-                    "floating IP"
-                } else {
-                    "Egress"
-                };
+                let what = if is_floating { "floating IP" } else { "Egress" };
                 format!(
                     "The agent on Node {node} is not connected. The {what} applies only if its rules are still there."
                 )
             }
-            (Some(egress), Err(_)) if is_floating_owner(egress) => {
+            (Some(_), Err(_)) if is_floating => {
                 format!("Traffic is dropped: the Pod has no floating {family} address.")
             }
             (Some(egress), Err(_)) => {
@@ -243,7 +240,7 @@ impl Explainer<'_> {
         }
 
         // A floating IP's name in the routes is not that of an Egress.
-        let shown = egress.filter(|name| !is_floating_owner(name));
+        let shown = if is_floating { None } else { egress };
         let mut path = v1::EgressPath {
             pod_address: address.to_string(),
             verdict,
@@ -303,32 +300,30 @@ impl Explainer<'_> {
         egress_node: &str,
         rule: RuleState,
     ) -> String {
-        match self.states.realised_state(egress, source) {
-            Some(Realised::On(host))
-                if self.find_rule_state(&host, address) == RuleState::Pending =>
+        match self.states.find_state(IpOwner::parse(egress), source) {
+            Some(IpState::Hosted(host))
+                if self.find_rule_state(host, address) == RuleState::Pending =>
             {
                 format!("Node {host} has not confirmed its rule for this Pod yet.")
             }
-            Some(Realised::On(_)) if rule == RuleState::Unknown => {
+            Some(IpState::Hosted(_)) if rule == RuleState::Unknown => {
                 format!(
                     "The agent on Node {node} has not confirmed that it applies SNAT to {source}."
                 )
             }
-            Some(Realised::On(_)) => {
+            Some(IpState::Hosted(_)) => {
                 format!(
                     "SNAT to {source} on Node {egress_node}.{}",
                     self.explain_balance(egress, node, egress_node)
                 )
             }
-            Some(Realised::Impaired(_, why)) => {
-                format!("SNAT to {source}, but traffic may be lost: {why}.")
+            Some(IpState::Impaired(_, cause)) => {
+                format!("SNAT to {source}, but traffic may be lost: {cause}.")
             }
-            Some(Realised::Pending(why) | Realised::Blocked(why)) => {
-                format!("Traffic is dropped for now: {why}.")
-            }
-            Some(Realised::Unplaced) | None => {
+            Some(IpState::Unplaced) | None => {
                 format!("Traffic is dropped: {source} is not assigned to a Node.")
             }
+            Some(state) => format!("Traffic is dropped for now: {}.", state.explain(source)),
         }
     }
 

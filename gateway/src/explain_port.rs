@@ -1,15 +1,13 @@
 //! Names the Pod behind a source port, which is all that a firewall's log has.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use holdfast_api::ports::{SHARED_BLOCK, SourcePorts, is_in_block};
 use holdfast_api::v1::ExplainPortResponse;
 use holdfast_api::v1::explain_port_response::Pod;
-use holdfast_statemachine::owner_kind::parse_floating_owner;
 
 use crate::certificates::Member;
 use crate::floating_map::Target;
-use crate::placements::Item;
 use crate::routes::Routes;
 
 const PODS_MAX: usize = 1_000;
@@ -57,22 +55,23 @@ pub fn describe_unknown_ip(source: SocketAddr) -> ExplainPortResponse {
     }
 }
 
-pub fn describe_floating_ip(item: &Item, target: Option<&Target>) -> ExplainPortResponse {
-    let (namespace, pod) = parse_floating_owner(&item.egress).unwrap_or_default();
+pub fn describe_floating_ip(
+    address: IpAddr,
+    namespace: &str,
+    pod: &str,
+    target: Option<&Target>,
+) -> ExplainPortResponse {
     let name = format!("{namespace}/{pod}");
     let owner = Pod {
         name: name.clone(),
-        uid: target.map_or_default(|it| it.uid.to_string()),
-        node: target.map_or_default(|it| it.node.to_string()),
+        uid: target.map_or_default(|target| target.uid.to_string()),
+        node: target.map_or_default(|target| target.node.to_string()),
         role: Role::Owner.name(),
     };
 
     ExplainPortResponse {
         kind: "floating".to_owned(),
-        text: format!(
-            "{} is the floating IP of Pod {name}, which has all its ports",
-            item.address
-        ),
+        text: format!("{address} is the floating IP of Pod {name}, which has all its ports"),
         pods: vec![owner],
     }
 }

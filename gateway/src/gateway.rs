@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_bridge::gateway::GatewayView;
+use holdfast_gateway_core::KubernetesView;
 use prometheus_client::registry::Registry;
 use tokio::sync::{Mutex, watch};
 use tracing::warn;
@@ -15,7 +15,7 @@ use crate::options::GatewayOptions;
 pub struct Gateway {
     pub(super) options: GatewayOptions,
     /// State shared with the Kubernetes bridge.
-    pub view: Arc<GatewayView>,
+    pub view: Arc<dyn KubernetesView>,
     pub(super) lag_monitor: LagMonitor,
     pub(super) metrics: Metrics,
     /// Held by a term's coordinator, whose thread may finish a turn after the term has ended.
@@ -26,8 +26,8 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway that is idle until it is passed to a server and its replica becomes the
     /// leader.
-    pub fn new(options: GatewayOptions) -> Gateway {
-        let (view, lag_monitor, metrics, coordinator_lock, failover_blocker) = Default::default();
+    pub fn new(options: GatewayOptions, view: Arc<dyn KubernetesView>) -> Gateway {
+        let (lag_monitor, metrics, coordinator_lock, failover_blocker) = Default::default();
         Gateway {
             options,
             view,

@@ -6,6 +6,9 @@
 //! authentication: the server authenticates the agents' streams. `gateway/FENCING.md` explains why
 //! two Nodes never host the same IP.
 //!
+//! It does not know the Kubernetes bridge. [`holdfast_gateway_core`] has the interface between the
+//! two, and the verdict on an IP.
+//!
 //! Each module depends only on those above it:
 //!
 //! | module | contents |
@@ -28,7 +31,7 @@
 //! | `routed_pod`, `routes` | the route of each Pod, and its distribution to Nodes |
 //! | `traffic` | where the connections of an egress IP stop |
 //! | `messages` | the engines' inputs and outputs |
-//! | `status`, `explain`, `explain_port` | the state of each IP, the egress path of one Pod, and the Pod of one port |
+//! | `status`, `explain`, `explain_port` | the verdict on each IP, the egress path of one Pod, and the Pod of one port |
 //! | `bgp` | the configuration and the sessions of the agents' BGP speakers |
 //! | `coordinator`, `renewer` | the engines: assignment and failure detection, and lease renewal |
 //! | `lag_monitor`, `gateway` | the lag of the agents' streams, and the state that outlives a term |

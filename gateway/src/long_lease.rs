@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::gateway::{LONG_LEASE, LONG_RESTART_LEASE};
 use holdfast_api::v1;
+use holdfast_gateway_core::IpOwner;
 use holdfast_statemachine::Name;
-use holdfast_statemachine::owner_kind::parse_floating_owner;
 use holdfast_statemachine::session::{Session, SessionState};
 
 use crate::options::{to_millis, with_margin};
@@ -225,7 +225,7 @@ impl LongLease {
 
 pub fn is_floating(assignments: &BTreeMap<IpAddr, v1::Assignment>, address: IpAddr) -> bool {
     let assignment = assignments.get(&address);
-    assignment.is_some_and(|assignment| parse_floating_owner(&assignment.egress).is_some())
+    assignment.is_some_and(|assignment| IpOwner::parse(&assignment.egress).is_pod())
 }
 
 /// The IPs of a record, in ascending order.

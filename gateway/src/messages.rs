@@ -1,13 +1,11 @@
 //! The inputs and outputs of the leader's engines.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::{Notice, SpeakerConfig, Update};
+use holdfast_gateway_core::{IpStatuses, Notice, SpeakerConfig, Update};
 use holdfast_k8s_selection::NodeSandboxes;
-use holdfast_k8s_status::Realisation;
 use holdfast_statemachine::attachment::PutAgent;
 use holdfast_statemachine::{Action, Millis, Name};
 
@@ -74,8 +72,8 @@ pub enum Output {
     /// The runtime retries it until its outcome is certain. There is one at a time for each kind of
     /// rows.
     Propose(Rows, Box<Action>),
-    /// The state of each IP of each Egress.
-    Status(BTreeMap<(Name, IpAddr), Realisation>),
+    /// The verdict on each IP.
+    Status(IpStatuses),
     /// The sandboxes of a Node have changed.
     Sandboxes(Name, NodeSandboxes),
     Notice(Notice),

@@ -1,6 +1,6 @@
 //! The gateway's Prometheus metrics. No decision depends on them.
 
-use holdfast_k8s_status::TrafficFault;
+use holdfast_gateway_core::TrafficFault;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;

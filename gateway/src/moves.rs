@@ -18,6 +18,7 @@ use holdfast_api::gateway::{
     HAND_OVER_LIFETIME, HAND_OVER_MAX, SMALL_HAND_OVER_MAX, limit_hand_overs, mark_incomplete,
 };
 use holdfast_api::v1;
+use holdfast_gateway_core::IpCause;
 use holdfast_statemachine::Name;
 use tracing::{debug, info, warn};
 
@@ -41,7 +42,7 @@ struct Move {
     /// no later one.
     may_be_assigned: bool,
     /// Why the holder keeps the IP, as last logged.
-    blocker: String,
+    blocker: Option<IpCause>,
     began: Instant,
     hand_over: Option<HandOver>,
 }
@@ -61,7 +62,7 @@ impl Move {
             epoch,
             has_answered: false,
             may_be_assigned: false,
-            blocker: String::new(),
+            blocker: None,
             began: now,
             hand_over: None,
         }
@@ -150,15 +151,14 @@ impl Moves {
     }
 
     /// Logs why an IP stays on its holder, once for each reason.
-    pub fn record_blocker(&mut self, address: IpAddr, why: String, now: Instant) {
-        if let Some(planned) = self
-            .by_ip
-            .get_mut(&address)
-            .filter(|planned| planned.blocker != why)
+    pub fn record_blocker(&mut self, address: IpAddr, cause: IpCause, now: Instant) {
+        if let Some(planned) = self.by_ip.get_mut(&address)
+            && planned.blocker.as_ref() != Some(&cause)
         {
+            let why = cause.to_string();
             let waited_ms = to_millis(now - planned.began);
             info!(%address, node = %planned.from, why, waited_ms, "the egress IP stays until its next Node is ready");
-            planned.blocker = why;
+            planned.blocker = Some(cause);
         }
     }
 

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::Cluster;
+use holdfast_gateway_core::{Cluster, IpCause, IpOwner, bandwidth, steering};
 use holdfast_k8s_objects::steering::Steering;
 use holdfast_statemachine::command::{Kubelet, ObjectId, PeerSource, Selector, Subnet};
 use holdfast_statemachine::floating::FloatingIp;
-use holdfast_statemachine::owner_kind::{name_floating_owner, parse_floating_owner};
 use holdfast_statemachine::row::{EgressItemRow, EgressRow, Holder, NodeRow};
 use holdfast_statemachine::scheduler::zone;
 use holdfast_statemachine::{Event, Ledger, Millis, Name, PoolId, PoolKind, Range};
@@ -72,9 +71,9 @@ pub struct Pool {
     pub message: v1::topology::Pool,
 }
 
-/// One egress IP and its placement.
+/// One egress IP or floating IP, and its placement.
 pub struct Item {
-    pub egress: Name,
+    pub owner: IpOwner,
     pub address: IpAddr,
     pub pool: Option<Name>,
     pub place: Place,
@@ -86,7 +85,7 @@ pub struct Item {
 
 impl Item {
     pub fn is_floating(&self) -> bool {
-        parse_floating_owner(&self.egress).is_some()
+        self.owner.is_pod()
     }
 }
 
@@ -94,13 +93,13 @@ pub enum Place {
     On(Name),
     Nowhere,
     /// On the Node that already has the IP on an interface.
-    Static(Owner),
+    Static(StaticHost),
     /// No agent can host it, for this reason.
-    Refused(String),
+    Refused(IpCause),
 }
 
 /// Which Nodes may host a static egress IP.
-pub enum Owner {
+pub enum StaticHost {
     Any,
     Only(Name),
     /// The leader has not seen the Egress's annotations yet, so only the current host is eligible.
@@ -172,12 +171,10 @@ impl Placements {
                 },
             });
 
-        let steering = tables.egresses().keys().map(|egress| {
-            (
-                egress.clone(),
-                holdfast_bridge::gateway::steering(ledger, egress),
-            )
-        });
+        let steering = tables
+            .egresses()
+            .keys()
+            .map(|egress| (egress.clone(), steering(ledger, egress)));
 
         Placements {
             steering: steering
@@ -380,26 +377,25 @@ fn read_egress_ip(
     let subnet = pool.and_then(|pool| pool.wanted.subnet.as_ref());
 
     let place = match &item.pool {
-        None if tables.grants().contains_key(&address) => Place::Refused(format!(
-            "{address} is already allocated from a pool to another owner"
-        )),
+        None if tables.grants().contains_key(&address) => {
+            Place::Refused(IpCause::AllocatedToOther(address))
+        }
         None => {
             let named = |cluster: &Cluster| {
                 cluster
                     .static_nodes
                     .get(&egress)
                     .cloned()
-                    .map_or(Owner::Any, Owner::Only)
+                    .map_or(StaticHost::Any, StaticHost::Only)
             };
-            Place::Static(cluster.map_or(Owner::Unknown, named))
+            Place::Static(cluster.map_or(StaticHost::Unknown, named))
         }
         Some(_) => placement.map_or(Place::Nowhere, |placement| {
             Place::On(placement.node.clone())
         }),
     };
 
-    let (rate_bits_per_second, burst_bits) =
-        holdfast_bridge::gateway::bandwidth(ledger, &egress).unwrap_or_default();
+    let (rate_bits_per_second, burst_bits) = bandwidth(ledger, &egress).unwrap_or_default();
     let assignment = v1::Assignment {
         address: address.to_string(),
         epoch: placement.map_or(0, |placement| placement.stamp.revision),
@@ -412,7 +408,7 @@ fn read_egress_ip(
     };
 
     Some(Item {
-        egress,
+        owner: IpOwner::from_egress(egress),
         address,
         pool: item.pool.clone(),
         place,
@@ -445,7 +441,7 @@ fn build_target(ip: &FloatingIp) -> Target {
 }
 
 fn read_floating_ip(ledger: &Ledger, ip: &FloatingIp) -> Item {
-    let egress = name_floating_owner(&ip.pod.namespace, &ip.pod.name);
+    let owner = IpOwner::from_pod(&ip.pod.namespace, &ip.pod.name);
     let node = ip.pod.node.clone();
     let subnet = ledger
         .tables()
@@ -455,20 +451,21 @@ fn read_floating_ip(ledger: &Ledger, ip: &FloatingIp) -> Item {
     let assignment = v1::Assignment {
         address: ip.address.to_string(),
         epoch: ip.placed.revision,
-        egress: egress.to_string(),
+        egress: owner.to_string(),
         gateway: format_gateway(subnet),
         vlan: subnet.and_then(|subnet| subnet.vlan).unwrap_or(0),
         ..v1::Assignment::default()
     };
     let place = match ip.obstacle {
-        Some(why) => Place::Refused(format!(
-            "Node {node} may not host IPs of {}: {why}",
-            ip.pool
-        )),
+        Some(obstacle) => Place::Refused(IpCause::Obstacle {
+            node,
+            pool: ip.pool.clone(),
+            obstacle,
+        }),
         None => Place::On(node),
     };
     Item {
-        egress,
+        owner,
         address: ip.address,
         pool: Some(ip.pool.name.clone()),
         place,

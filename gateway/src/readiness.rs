@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::gateway::digest_mapping;
-use holdfast_bridge::gateway::{FloatingReport, FloatingReports, ReportedCause};
+use holdfast_gateway_core::{IpCause, IpState, TargetPod};
 use holdfast_statemachine::{Name, Revision};
 use tracing::debug;
 
@@ -14,7 +14,7 @@ use crate::floating_map::{FloatingMap, Target};
 use crate::health::Health;
 use crate::lease::Agent;
 use crate::placements::{Item, Place, Placements};
-use crate::sessions::{AddressState, Sessions};
+use crate::sessions::Sessions;
 
 /// The evidence that a floating IP lacks.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -40,6 +40,7 @@ enum Knowledge {
 
 /// All that the agents have reported to this leader.
 pub struct Evidence<'a> {
+    placements: &'a Placements,
     sessions: &'a Sessions,
     health: &'a Health,
     now: Instant,
@@ -48,8 +49,14 @@ pub struct Evidence<'a> {
 }
 
 impl<'a> Evidence<'a> {
-    pub fn new(sessions: &'a Sessions, health: &'a Health, now: Instant) -> Evidence<'a> {
+    pub fn new(
+        placements: &'a Placements,
+        sessions: &'a Sessions,
+        health: &'a Health,
+        now: Instant,
+    ) -> Evidence<'a> {
         Evidence {
+            placements,
             sessions,
             health,
             now,
@@ -127,10 +134,11 @@ impl<'a> Evidence<'a> {
     }
 
     /// Kubernetes replaces no Pod of a StatefulSet on such a Node, so a person must act.
-    fn is_node_dead(&self, node: &Name, placements: &Placements) -> bool {
+    fn is_node_dead(&self, node: &Name) -> bool {
         let agent = self.sessions.agents.get(node);
         let is_silent = self.sessions.is_lost(node) || !agent.is_some_and(Agent::has_stream);
-        is_silent && placements.nodes.get(node).is_some_and(|host| host.is_down)
+        let host = self.placements.nodes.get(node);
+        is_silent && host.is_some_and(|host| host.is_down)
     }
 }
 
@@ -158,68 +166,81 @@ impl Readiness {
         self.awaits_probes
     }
 
-    /// Leaves only the floating IPs `Hosted` that are proven, and returns the Pod of each. The
-    /// states must show all known faults.
-    pub fn review_states<'a>(
+    /// Leaves only the floating IPs `Hosted` that are proven, and adds the Pod of each. The states
+    /// must show all known faults.
+    pub fn review_states(
         &mut self,
-        placements: &'a Placements,
         floating: &FloatingMap,
-        mut evidence: Evidence<'a>,
-        states: &mut [AddressState],
-    ) -> FloatingReports {
+        mut evidence: Evidence<'_>,
+        states: Vec<IpState>,
+    ) -> Vec<(IpState, Option<TargetPod>)> {
         let previous = std::mem::take(&mut self.known);
         self.awaits_probes = false;
-        let mut reports = FloatingReports::new();
 
-        let all = placements.addresses.iter().zip(states);
-        for (item, state) in all.filter(|(item, _)| item.is_floating()) {
-            let Some(target) = floating.get(item.address) else {
-                continue;
-            };
-            let node = &target.node;
-
-            let mut known = None;
-            if let AddressState::Hosted(host) = state {
-                let before = previous.get(&item.address);
-                let before = before.filter(|(revision, _)| *revision == target.revision);
-                // After a restore, an IP may stay on its previous Node for a while.
-                let proof = if host == node {
-                    evidence.check_proof(item, target)
-                } else {
-                    Err(Gap::NotMapped)
+        let all = evidence.placements.addresses.iter().zip(states);
+        all.map(|(item, state)| match floating.get(item.address) {
+            Some(target) if item.is_floating() => {
+                // What is known of one Pod or sandbox says nothing about the next.
+                let before = match previous.get(&item.address) {
+                    Some((revision, known)) if *revision == target.revision => Some(*known),
+                    _ => None,
                 };
-                known = update_knowledge(before.map(|(_, known)| *known), proof);
-
-                if known != Some(Knowledge::Proven)
-                    && let Err(gap) = proof
-                {
-                    debug!(address = %item.address, %node, ?gap, "the floating IP is not proven to work");
-                    *state = describe_gap(gap, node);
-                    self.awaits_probes |= matches!(gap, Gap::Probing | Gap::AwaitsOtherNodes);
-                }
+                let (state, pod) = self.review_state(item, target, before, &mut evidence, state);
+                (state, Some(pod))
             }
+            _ => (state, None),
+        })
+        .collect()
+    }
+
+    fn review_state<'a>(
+        &mut self,
+        item: &'a Item,
+        target: &Target,
+        before: Option<Knowledge>,
+        evidence: &mut Evidence<'a>,
+        mut state: IpState,
+    ) -> (IpState, TargetPod) {
+        let node = &target.node;
+
+        let mut known = None;
+        if let IpState::Hosted(host) = &state {
+            // After a restore, an IP may stay on its previous Node for a while.
+            let proof = if host == node {
+                evidence.check_proof(item, target)
+            } else {
+                Err(Gap::NotMapped)
+            };
+            known = update_knowledge(before, proof);
 
             if known != Some(Knowledge::Proven)
-                && matches!(item.place, Place::On(_))
-                && evidence.is_node_dead(node, placements)
+                && let Err(gap) = proof
             {
-                *state = AddressState::Blocked(describe_dead_node(node));
-                known = None;
+                debug!(address = %item.address, %node, ?gap, "the floating IP is not proven to work");
+                state = describe_gap(gap, node);
+                self.awaits_probes |= matches!(gap, Gap::Probing | Gap::AwaitsOtherNodes);
             }
-
-            let mut report = FloatingReport::new(target.uid.clone(), target.pod_ip);
-            if known == Some(Knowledge::Inherited) {
-                report.cause = Some(ReportedCause::NoEvidence);
-            } else if matches!(state, AddressState::Impaired(..))
-                && evidence.is_pod_interface_missing(item.address, node)
-            {
-                report.cause = Some(ReportedCause::NoPodInterface);
-            }
-            reports.insert(item.address, report);
-            self.known
-                .extend(known.map(|known| (item.address, (target.revision, known))));
         }
-        reports
+
+        if known != Some(Knowledge::Proven)
+            && matches!(item.place, Place::On(_))
+            && evidence.is_node_dead(node)
+        {
+            state = IpState::Blocked(IpCause::NodeDead(node.clone()));
+            known = None;
+        }
+        if let Some(known) = known {
+            self.known.insert(item.address, (target.revision, known));
+        }
+
+        let pod = TargetPod {
+            uid: target.uid.clone(),
+            ip: target.pod_ip,
+            lacks_evidence: known == Some(Knowledge::Inherited),
+            lacks_interface: matches!(state, IpState::Impaired(..))
+                && evidence.is_pod_interface_missing(item.address, node),
+        };
+        (state, pod)
     }
 }
 
@@ -234,23 +255,12 @@ fn update_knowledge(before: Option<Knowledge>, proof: Result<(), Gap>) -> Option
     }
 }
 
-fn describe_gap(gap: Gap, node: &Name) -> AddressState {
-    let why = match gap {
-        Gap::NotMapped | Gap::Probing => return AddressState::Configuring(node.clone()),
-        Gap::NoReport => "its agent has not reported to the present leader",
-        Gap::AwaitsOtherNodes => {
-            "the pool's gateway does not answer it, and other Nodes have not reported yet"
-        }
-        Gap::GatewaySilent => {
-            "the pool's gateway does not answer it, although it answers other Nodes"
-        }
-    };
-    AddressState::Waiting(node.clone(), why.to_owned())
-}
-
-fn describe_dead_node(node: &Name) -> String {
-    format!(
-        "Node {node} is not Ready, and its agent does not respond: once the Node is powered off, \
-         delete the Pod by force, or give the Node the taint node.kubernetes.io/out-of-service"
-    )
+fn describe_gap(gap: Gap, node: &Name) -> IpState {
+    let node = node.clone();
+    match gap {
+        Gap::NotMapped | Gap::Probing => IpState::Configuring(node),
+        Gap::NoReport => IpState::Waiting(node, IpCause::NoReport),
+        Gap::AwaitsOtherNodes => IpState::Waiting(node, IpCause::AwaitsOtherProbes),
+        Gap::GatewaySilent => IpState::Waiting(node, IpCause::GatewaySilent),
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use holdfast_bridge::gateway::GatewayView;
+use holdfast_gateway_core::KubernetesView;
 use holdfast_raft::Node;
 use holdfast_statemachine::Name;
 use tokio::time::sleep;
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// After a pause, returns a host for each voter: the Node of its Pod, or else its own IP or name.
-pub async fn find_replica_hosts(node: &Node, view: &GatewayView) -> BTreeSet<Name> {
+pub async fn find_replica_hosts(node: &Node, view: &dyn KubernetesView) -> BTreeSet<Name> {
     sleep(INTERVAL).await;
 
     let mut hosts = BTreeSet::new();

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
-use holdfast_k8s_status::Realised;
+use holdfast_gateway_core::IpState;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::{PutSessions, Session, SessionState, name_long_lease};
 
@@ -56,62 +56,6 @@ pub struct Sessions {
     kept_ips: BTreeSet<IpAddr>,
     /// The ranges that have belonged to a floating pool in this term. An opt-out stops no timer.
     floating_ranges: BTreeSet<(IpAddr, IpAddr)>,
-}
-
-/// The state of an egress IP.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AddressState {
-    Unplaced,
-    Blocked(String),
-    /// Placed on this Node, but not yet sent to its agent, for this reason.
-    Waiting(Name, String),
-    Configuring(Name),
-    /// Assigned to this Node, which reports this obstacle and keeps trying.
-    Failed(Name, String),
-    Hosted(Name),
-    /// This Node hosts it, but traffic may not pass, for this reason.
-    Impaired(Name, String),
-}
-
-impl AddressState {
-    /// The Node to which its traffic is sent. That Node drops the traffic until it hosts the
-    /// address.
-    pub fn node(&self) -> Option<&Name> {
-        match self {
-            AddressState::Waiting(node, _)
-            | AddressState::Configuring(node)
-            | AddressState::Failed(node, _)
-            | AddressState::Hosted(node)
-            | AddressState::Impaired(node, _) => Some(node),
-            AddressState::Unplaced | AddressState::Blocked(_) => None,
-        }
-    }
-
-    /// The Node that hosts it.
-    pub fn host(&self) -> Option<&Name> {
-        if let AddressState::Hosted(node) | AddressState::Impaired(node, _) = self {
-            Some(node)
-        } else {
-            None
-        }
-    }
-
-    pub fn to_realised(&self, address: IpAddr) -> Realised {
-        match self {
-            AddressState::Unplaced => Realised::Unplaced,
-            AddressState::Blocked(why) | AddressState::Failed(_, why) => {
-                Realised::Blocked(why.clone())
-            }
-            AddressState::Waiting(node, why) => {
-                Realised::Pending(format!("{address} is assigned to Node {node}, but {why}"))
-            }
-            AddressState::Configuring(node) => {
-                Realised::Pending(format!("Node {node} is configuring {address}"))
-            }
-            AddressState::Hosted(node) => Realised::On(node.clone()),
-            AddressState::Impaired(node, why) => Realised::Impaired(node.clone(), why.clone()),
-        }
-    }
 }
 
 impl Sessions {
@@ -400,15 +344,10 @@ impl Sessions {
 
     /// Updates the watchlist after [`Sessions::assign_ips`], and requests heartbeats from the idle
     /// agents on it.
-    pub fn update_watchlist(
-        &mut self,
-        placements: &Placements,
-        states: &[AddressState],
-        now: Instant,
-    ) {
+    pub fn update_watchlist(&mut self, placements: &Placements, states: &[IpState], now: Instant) {
         let placed = placements.list_placed().map(|(_, node)| node);
         let needed = placed
-            .chain(states.iter().filter_map(AddressState::node))
+            .chain(states.iter().filter_map(IpState::node))
             .chain(self.witnesses.members());
         self.watchlist
             .update(&self.agents, placements.nodes.len(), needed);

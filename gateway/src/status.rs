@@ -1,17 +1,17 @@
-//! The state of each egress IP, for the status of Egresses and the `Describe` response.
+//! Keeps the verdict on each IP and logs its transitions, for the bridge and the `Describe`
+//! response.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::{timestamp, v1};
-use holdfast_bridge::gateway::{FloatingReports, ReportedCause};
-use holdfast_k8s_status::{Realisation, Realised, TrafficFault};
+use holdfast_gateway_core::{IpOwner, IpState, IpStatus, TargetPod, TrafficFault};
 use holdfast_statemachine::session::SessionState;
 use holdfast_statemachine::{Millis, Name};
 use tracing::{debug, info, warn};
 
-use super::sessions::{AddressState, Sessions};
+use super::sessions::Sessions;
 use crate::health::Health;
 use crate::lease::Agent;
 use crate::messages::{Output, Turn};
@@ -27,17 +27,16 @@ const DETAILS_MAX: usize = 3;
 #[derive(Default)]
 pub struct AddressStates {
     /// `None` before the first update.
-    all: Option<BTreeMap<(Name, IpAddr), AddressStatus>>,
+    all: Option<BTreeMap<(IpOwner, IpAddr), AddressStatus>>,
     /// The IPs that a Node was configuring before the first update, for example after its lease had
     /// lapsed.
     interrupted: BTreeSet<IpAddr>,
-    floating_reports: FloatingReports,
-    has_new_reports: bool,
 }
 
 #[derive(Clone, PartialEq)]
 struct AddressStatus {
-    state: AddressState,
+    state: IpState,
+    pod: Option<TargetPod>,
     instant: Instant,
     time: Millis,
     /// When the first of the present faults began.
@@ -68,11 +67,11 @@ impl AddressStatus {
         };
         match (self.faults.first(), faults.first()) {
             (None, Some((_, why))) => {
-                warn!(egress = %item.egress, address = %item.address, why, "connections of {kind} fail");
+                warn!(egress = %item.owner, address = %item.address, why, "connections of {kind} fail");
                 self.faults_since = now;
             }
             (Some(_), None) => {
-                info!(egress = %item.egress, address = %item.address, "connections of {kind} no longer fail");
+                info!(egress = %item.owner, address = %item.address, "connections of {kind} no longer fail");
             }
             _ => {}
         }
@@ -80,10 +79,11 @@ impl AddressStatus {
     }
 
     /// A condition takes `since` only when it flips, so each gets the time of its own change.
-    fn to_realisation(&self, address: IpAddr) -> Realisation {
-        Realisation {
+    fn to_status(&self) -> IpStatus {
+        IpStatus {
+            state: self.state.clone(),
             since: self.time.max(self.faults_since),
-            state: self.state.to_realised(address),
+            pod: self.pod.clone(),
             faults: self.faults.clone(),
             withdrawals: self.withdrawals.clone(),
         }
@@ -93,22 +93,12 @@ impl AddressStatus {
 impl AddressStates {
     /// Remembers the IPs whose time of transition is later than their placement. Call it until the
     /// first update.
-    pub fn record_interruptions(&mut self, placements: &Placements, states: &[AddressState]) {
+    pub fn record_interruptions(&mut self, placements: &Placements, states: &[IpState]) {
         let all = placements.addresses.iter().zip(states);
         self.interrupted.extend(
-            all.filter(|(_, state)| matches!(state, AddressState::Configuring(_)))
+            all.filter(|(_, state)| matches!(state, IpState::Configuring(_)))
                 .map(|(item, _)| item.address),
         );
-    }
-
-    /// Call it before each update.
-    pub fn set_floating_reports(&mut self, reports: FloatingReports) {
-        self.has_new_reports |= reports != self.floating_reports;
-        self.floating_reports = reports;
-    }
-
-    pub fn floating_reports(&self) -> &FloatingReports {
-        &self.floating_reports
     }
 
     /// Returns the status to publish, if it has changed.
@@ -119,7 +109,7 @@ impl AddressStates {
         sessions: &Sessions,
         placements: &Placements,
         traffic: &Traffic,
-        states: Vec<AddressState>,
+        states: Vec<(IpState, Option<TargetPod>)>,
     ) -> Option<Output> {
         let of_sessions: Vec<_> = sessions
             .agents
@@ -128,7 +118,7 @@ impl AddressStates {
             .map(SessionState::name)
             .collect();
         // A tenant can block a floating IP, which must not fire the alerts of egress IPs.
-        let gauges: Vec<_> = states.iter().map(name_gauge).collect();
+        let gauges: Vec<_> = states.iter().map(|(state, _)| name_gauge(state)).collect();
         let (of_egresses, floating) = gauges.split_at(placements.list_egress_ips().count());
         metrics.set_state_gauges(&of_sessions, of_egresses);
         metrics.set_floating_gauges(floating);
@@ -139,18 +129,19 @@ impl AddressStates {
             .filter(|(_, agent)| agent.has_stream() && !agent.error.is_empty())
             .collect();
         let mut all = BTreeMap::new();
-        for (item, state) in placements.addresses.iter().zip(states) {
-            let key = (item.egress.clone(), item.address);
+        for (item, (state, pod)) in placements.addresses.iter().zip(states) {
+            let key = (item.owner.clone(), item.address);
             let mut entry = self.advance_status(
                 item,
                 self.all.as_ref().and_then(|all| all.get(&key)),
                 state,
+                pod,
                 metrics,
                 turn,
             );
 
             entry.set_faults(item, traffic, turn.wall_clock);
-            let is_unplaced = entry.state == AddressState::Unplaced;
+            let is_unplaced = entry.state == IpState::Unplaced;
             entry.withdrawals = if is_unplaced {
                 describe_withdrawals(item, placements, &withdrawn)
             } else {
@@ -158,24 +149,19 @@ impl AddressStates {
             };
             all.insert(key, entry);
         }
-        if !std::mem::take(&mut self.has_new_reports) && self.all.as_ref() == Some(&all) {
+        if self.all.as_ref() == Some(&all) {
             return None;
         }
 
         metrics.set_fault_gauges(
             &placements
                 .list_egress_ips()
-                .filter_map(|item| {
-                    Some(all[&(item.egress.clone(), item.address)].faults.first()?.0)
-                })
+                .filter_map(|item| Some(all[&(item.owner.clone(), item.address)].faults.first()?.0))
                 .collect::<Vec<_>>(),
         );
-        let realised = self
-            .all
-            .insert(all)
-            .iter()
-            .map(|(key, status)| (key.clone(), status.to_realisation(key.1)));
-        Some(Output::Status(realised.collect()))
+        let all = self.all.insert(all).iter();
+        let statuses = all.map(|(key, status)| (key.clone(), status.to_status()));
+        Some(Output::Status(statuses.collect()))
     }
 
     /// Gives an IP its new state, and logs and times the transition.
@@ -183,24 +169,22 @@ impl AddressStates {
         &self,
         item: &Item,
         before: Option<&AddressStatus>,
-        state: AddressState,
+        state: IpState,
+        pod: Option<TargetPod>,
         metrics: &Metrics,
         turn: Turn,
     ) -> AddressStatus {
         if let Some(unchanged) = before.filter(|status| status.state == state) {
-            return unchanged.clone();
+            return AddressStatus {
+                pod,
+                ..unchanged.clone()
+            };
         }
 
         // A new leader knows only the time of the placement.
         let is_inherited = self.all.is_none() && !self.interrupted.contains(&item.address);
-        if !(is_inherited && matches!(state, AddressState::Hosted(_))) {
-            log_transition(
-                item,
-                before,
-                &state,
-                self.is_waiting_for_pod(item),
-                turn.now,
-            );
+        if !(is_inherited && matches!(state, IpState::Hosted(_))) {
+            log_transition(item, before, &state, pod.as_ref(), turn.now);
         }
         if let Some(before) = before
             && let Some(step) = name_step(&before.state, &state)
@@ -229,15 +213,8 @@ impl AddressStates {
             faults: before.map_or_default(|status| status.faults.clone()),
             withdrawals: Vec::new(),
             state,
+            pod,
         }
-    }
-
-    /// Every Pod with a floating IP passes through this, when it starts and when it ends.
-    fn is_waiting_for_pod(&self, item: &Item) -> bool {
-        let report = self.floating_reports.get(&item.address);
-        report.is_some_and(|report| {
-            report.pod_ip.is_none() || report.cause == Some(ReportedCause::NoPodInterface)
-        })
     }
 
     pub fn is_initialized(&self) -> bool {
@@ -253,14 +230,8 @@ impl AddressStates {
         hosts.collect()
     }
 
-    pub fn realised_state(&self, egress: &Name, address: IpAddr) -> Option<Realised> {
-        Some(
-            self.all
-                .as_ref()?
-                .get(&(egress.clone(), address))?
-                .state
-                .to_realised(address),
-        )
+    pub fn find_state(&self, owner: IpOwner, address: IpAddr) -> Option<&IpState> {
+        Some(&self.all.as_ref()?.get(&(owner, address))?.state)
     }
 
     /// `None` before the first update.
@@ -293,13 +264,9 @@ impl AddressStates {
         };
 
         let tied = sessions.list_tied_ips(placements);
-        let address = |((egress, address), status): (&(Name, IpAddr), &AddressStatus)| {
-            let (node, why_not) = match status.state.to_realised(*address) {
-                Realised::On(node) => (node.to_string(), String::new()),
-                Realised::Impaired(node, why) => (node.to_string(), why),
-                Realised::Pending(why) | Realised::Blocked(why) => (String::new(), why),
-                Realised::Unplaced => Default::default(),
-            };
+        let address = |((owner, address), status): (&(IpOwner, IpAddr), &AddressStatus)| {
+            let node = status.state.host().map_or_default(Name::to_string);
+            let why_not = status.state.explain(*address);
 
             let carried = sessions
                 .agents
@@ -307,8 +274,8 @@ impl AddressStates {
                 .and_then(|agent| agent.carried.get(address));
             let (packets, bytes) = carried.map_or_default(|hosted| (hosted.packets, hosted.bytes));
 
-            let is_tied_to_node = tied.contains(&(egress, *address));
-            let egress = egress.to_string();
+            let is_tied_to_node = tied.contains(&(owner, *address));
+            let egress = owner.to_string();
             let address = address.to_string();
             let warnings = status
                 .faults
@@ -330,7 +297,11 @@ impl AddressStates {
             }
         };
 
-        let addresses = self.all.as_ref()?.iter().map(address).collect();
+        // The response is ordered by the owners' names. The sort is stable, so the IPs of each owner
+        // stay in order.
+        let mut addresses: Vec<_> = self.all.as_ref()?.iter().map(address).collect();
+        addresses.sort_by(|one, other| one.egress.cmp(&other.egress));
+
         let sessions = sessions.agents.iter().map(session).collect();
         Some(v1::DescribeResponse {
             enabled: true,
@@ -341,22 +312,20 @@ impl AddressStates {
     }
 }
 
-fn name_gauge(state: &AddressState) -> &'static str {
+fn name_gauge(state: &IpState) -> &'static str {
     match state {
-        AddressState::Hosted(_) => "realised",
-        AddressState::Unplaced => "unplaced",
-        AddressState::Waiting(..) | AddressState::Configuring(_) => "pending",
-        AddressState::Blocked(_) | AddressState::Failed(..) | AddressState::Impaired(..) => {
-            "blocked"
-        }
+        IpState::Hosted(_) => "realised",
+        IpState::Unplaced => "unplaced",
+        IpState::Waiting(..) | IpState::Configuring(_) => "pending",
+        IpState::Blocked(_) | IpState::Failed(..) | IpState::Impaired(..) => "blocked",
     }
 }
 
 /// The step of a move that a transition ends.
-fn name_step(before: &AddressState, now: &AddressState) -> Option<&'static str> {
+fn name_step(before: &IpState, now: &IpState) -> Option<&'static str> {
     match (before, now) {
-        (AddressState::Waiting(..), AddressState::Configuring(_)) => Some("release"),
-        (AddressState::Configuring(_), AddressState::Hosted(_)) => Some("take"),
+        (IpState::Waiting(..), IpState::Configuring(_)) => Some("release"),
+        (IpState::Configuring(_), IpState::Hosted(_)) => Some("take"),
         _ => None,
     }
 }
@@ -366,8 +335,8 @@ fn name_step(before: &AddressState, now: &AddressState) -> Option<&'static str> 
 fn log_transition(
     item: &Item,
     before: Option<&AddressStatus>,
-    state: &AddressState,
-    is_waiting_for_pod: bool,
+    state: &IpState,
+    pod: Option<&TargetPod>,
     now: Instant,
 ) {
     let kind = if item.is_floating() {
@@ -375,7 +344,7 @@ fn log_transition(
     } else {
         "egress IP"
     };
-    let egress = item.egress.as_str();
+    let egress = item.owner.to_string();
     let address = item.address;
     let from = before
         .and_then(|status| status.last_host.as_ref())
@@ -385,25 +354,28 @@ fn log_transition(
         .and_then(|status| status.down_since)
         .map(|since| to_millis(now - since));
 
+    // Every Pod with a floating IP passes through this, when it starts and when it ends.
+    let is_waiting_for_pod = pod.is_some_and(|pod| pod.ip.is_none() || pod.lacks_interface);
+
     match state {
-        AddressState::Unplaced => info!(egress, %address, from, "the {kind} has no Node"),
-        AddressState::Waiting(to, why) => {
-            info!(egress, %address, from, %to, why, after_ms, "the {kind} waits");
+        IpState::Unplaced => info!(egress, %address, from, "the {kind} has no Node"),
+        IpState::Waiting(to, cause) => {
+            info!(egress, %address, from, %to, why = cause.to_string(), after_ms, "the {kind} waits");
         }
-        AddressState::Configuring(to) => {
+        IpState::Configuring(to) => {
             info!(egress, %address, from, %to, after_ms, "assigned the {kind}");
         }
-        AddressState::Hosted(to) => {
+        IpState::Hosted(to) => {
             info!(egress, %address, from, %to, after_ms, down_ms, "the {kind} is hosted");
         }
-        AddressState::Blocked(why) | AddressState::Failed(_, why) => {
-            warn!(egress, %address, from, why, "the {kind} cannot be hosted");
+        IpState::Blocked(cause) | IpState::Failed(_, cause) => {
+            warn!(egress, %address, from, why = cause.to_string(), "the {kind} cannot be hosted");
         }
-        AddressState::Impaired(node, why) if is_waiting_for_pod => {
-            debug!(egress, %address, %node, why, "the {kind} waits for its Pod");
+        IpState::Impaired(node, cause) if is_waiting_for_pod => {
+            debug!(egress, %address, %node, why = cause.to_string(), "the {kind} waits for its Pod");
         }
-        AddressState::Impaired(node, why) => {
-            warn!(egress, %address, %node, why, "the {kind} may pass no traffic");
+        IpState::Impaired(node, cause) => {
+            warn!(egress, %address, %node, why = cause.to_string(), "the {kind} may pass no traffic");
         }
     }
 }

@@ -2,13 +2,11 @@
 //! one of its own.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use holdfast_bridge::gateway::GatewayView;
-use holdfast_k8s_status::Realisation;
+use holdfast_gateway_core::{IpStatuses, KubernetesView};
 use holdfast_raft::Node;
 use holdfast_statemachine::command::ObjectId;
 use holdfast_statemachine::{Name, Revision, Store};
@@ -238,7 +236,7 @@ impl Term {
         let mut history = JoinSet::new();
         history.spawn_blocking(move || list_ended_sessions(&store, revision));
         let mut pod_reads = JoinSet::<(Name, String, Option<bool>, bool)>::new();
-        let mut replica_hosts = pin!(find_replica_hosts(node, &gateway.view));
+        let mut replica_hosts = pin!(find_replica_hosts(node, &*gateway.view));
         let mut unpublished = None;
 
         while !requests.is_closed() {
@@ -256,7 +254,7 @@ impl Term {
                 }
                 hosts = &mut replica_hosts => {
                     coordinator.set_replica_hosts(&hosts);
-                    replica_hosts.set(find_replica_hosts(node, &gateway.view));
+                    replica_hosts.set(find_replica_hosts(node, &*gateway.view));
                     None
                 }
                 Ok(()) = revisions.changed() => None,
@@ -311,10 +309,9 @@ impl Term {
             // readiness gate for good.
             if is_cni_known
                 && turn.is_leader
-                && let Some(states) = unpublished.take()
+                && let Some(statuses) = unpublished.take()
             {
-                let floating = coordinator.list_floating_reports();
-                gateway.view.publish(self.number, states, floating);
+                gateway.view.publish(self.number, statuses);
             }
             self.caught_up
                 .send_replace(now.checked_sub(turn.lag).unwrap_or(now));
@@ -406,7 +403,7 @@ impl Term {
         output: Output,
         streams: &mpsc::UnboundedSender<(u64, StreamOutput)>,
         proposals: &mut JoinSet<(Rows, Proposal)>,
-        unpublished: &mut Option<BTreeMap<(Name, IpAddr), Realisation>>,
+        unpublished: &mut Option<IpStatuses>,
     ) {
         match output {
             Output::Stream(stream, output) => drop(streams.send((stream, output))),
@@ -415,7 +412,7 @@ impl Term {
                 let term = self.number;
                 proposals.spawn(async move { (rows, propose(&node, term, *action).await) });
             }
-            Output::Status(states) => *unpublished = Some(states),
+            Output::Status(statuses) => *unpublished = Some(statuses),
             Output::PodRangeWarning(text) => self.gateway.view.publish_pod_range_warning(text),
             Output::Sandboxes(node, sandboxes) => self.gateway.view.put_sandboxes(node, sandboxes),
             Output::Notice(notice) => self.gateway.view.notify(notice),
@@ -426,7 +423,7 @@ impl Term {
 
 /// Returns the arguments of [`Coordinator::record_stop_reads`].
 async fn read_stop_evidence(
-    view: Arc<GatewayView>,
+    view: Arc<dyn KubernetesView>,
     node: Name,
     uid: String,
 ) -> (Name, String, Option<bool>, bool) {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_api::v1::traffic_report::{Exhaustion, Stall, Step};
 use holdfast_api::v1::{FloatingWarning, NodeReport, TrafficReport};
-use holdfast_k8s_status::TrafficFault;
+use holdfast_gateway_core::TrafficFault;
 use holdfast_statemachine::Name;
 
 use crate::routes::Routes;

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_bridge::gateway::GatewayView;
 use holdfast_bridge::ledger::{Gap, Ledger, Outcomes, Unproposed};
 use holdfast_bridge::pods::PodView;
 use holdfast_bridge::report::Report;
@@ -59,9 +60,10 @@ impl Bridge {
         let threads = Threads::start("bridge", THREADS)?;
         let client = Kubeconfig::default().client().await?;
         let token_client = Kubeconfig::default().client().await?;
-        let gateway = gateway.map(|options| Arc::new(Gateway::new(options)));
+        let view = Arc::<GatewayView>::default();
+        let gateway = gateway.map(|options| Arc::new(Gateway::new(options, view.clone())));
         let options = Options {
-            gateway: gateway.as_ref().map(|gateway| gateway.view.clone()),
+            gateway: gateway.is_some().then_some(view),
             ..options
         };
         Ok(Bridge {

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::Name;
+
 /// No Kubernetes object has a colon in its name.
 const CLAIM_PREFIX: &str = "ipamclaim:";
 
@@ -9,7 +11,7 @@ const CLAIM_PREFIX: &str = "ipamclaim:";
 const FLOATING_LABEL: &str = "floating_ip";
 
 /// The prefix of the Egresses that hold the IPs of Cilium policies.
-pub const POLICY_PREFIX: &str = "cilium:";
+const POLICY_PREFIX: &str = "cilium:";
 
 /// The owner of a reservation, within its Namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,14 +87,7 @@ impl<'a> EgressOwner<'a> {
     }
 }
 
-const FLOATING_PREFIX: &str = "floating:";
-
-/// The name under which the gateway reports a Pod's floating IPs, in the place of an Egress's.
-pub fn name_floating_owner(namespace: &str, pod: &str) -> crate::Name {
-    format!("{FLOATING_PREFIX}{namespace}/{pod}").into()
-}
-
-/// The Namespace and the Pod in such a name.
-pub fn parse_floating_owner(name: &str) -> Option<(&str, &str)> {
-    name.strip_prefix(FLOATING_PREFIX)?.split_once('/')
+/// The name of a Cilium policy's first Egress. The names of its others begin with it.
+pub fn name_policy_egress(policy: &str) -> Name {
+    format!("{POLICY_PREFIX}{policy}").into()
 }

@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use holdfast_gateway_core::IpOwner;
 use holdfast_statemachine::command::Selector;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
@@ -12,7 +13,7 @@ use crate::placements::{Host, Item, Place, Pool};
 /// The Nodes `new` and `old`, and the pool `routed` with one address that has no Node.
 fn placements() -> Placements {
     let item = Item {
-        egress: "web".into(),
+        owner: IpOwner::Egress("web".into()),
         address: Ipv4Addr::new(192, 0, 2, 1).into(),
         pool: Some("routed".into()),
         place: Place::Nowhere,

@@ -5,8 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::FloatingReports;
-use holdfast_k8s_objects::cilium::EGRESS_PREFIX;
+use holdfast_gateway_core::{IpCause, IpOwner, IpState};
 use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
 use tracing::debug;
@@ -18,7 +17,6 @@ use crate::messages::Turn;
 use crate::placements::Item;
 use crate::readiness::Evidence;
 use crate::routes::{Exit, Sources};
-use crate::sessions::AddressState;
 
 impl Coordinator {
     pub(super) fn assign_ips(&mut self, turn: Turn) {
@@ -44,11 +42,16 @@ impl Coordinator {
         }
     }
 
-    fn update_route_sources(&mut self, states: &[AddressState]) {
+    fn update_route_sources(&mut self, states: &[IpState]) {
         let mut sources = Sources::new();
         let mut failed = Vec::new();
-        for (item, state) in self.placements.list_egress_ips().zip(states) {
-            let has_failed = matches!(state, AddressState::Failed(..));
+        for (item, state) in self.placements.addresses.iter().zip(states) {
+            // No route leads to a floating IP, which its Pod's own Node applies.
+            let Some(egress) = item.owner.egress() else {
+                continue;
+            };
+
+            let has_failed = matches!(state, IpState::Failed(..));
             let exit = state.node().map(|node| Exit {
                 address: item.address,
                 node: node.clone(),
@@ -57,9 +60,9 @@ impl Coordinator {
                 epoch: self.find_epoch(item, node),
                 keeps_ports: self.keeps_ports(item),
             });
-            let exits = sources.entry(item.egress.clone()).or_default();
+            let exits = sources.entry(egress.clone()).or_default();
             if has_failed {
-                failed.extend(exit.map(|exit| (&item.egress, exit)));
+                failed.extend(exit.map(|exit| (egress, exit)));
             } else {
                 exits.extend(exit);
             }
@@ -83,24 +86,21 @@ impl Coordinator {
         assigned.unwrap_or(&item.assignment).epoch
     }
 
-    fn publish_states(&mut self, mut states: Vec<AddressState>, turn: Turn) {
+    fn publish_states(&mut self, mut states: Vec<IpState>, turn: Turn) {
         let faulty = self.health.cut_off_nodes(turn.now);
         for (item, state) in self.placements.addresses.iter().zip(&mut states) {
-            let AddressState::Hosted(node) = state else {
+            let IpState::Hosted(node) = state else {
                 continue;
             };
-            if let Some(why) = self.find_fault(item, node, &faulty, turn.now) {
-                *state = AddressState::Impaired(node.clone(), why);
+            if let Some(cause) = self.find_fault(item, node, &faulty, turn.now) {
+                *state = IpState::Impaired(node.clone(), cause);
             }
         }
 
-        let reports = self.readiness.review_states(
-            &self.placements,
-            &self.floating,
-            Evidence::new(&self.sessions, &self.health, turn.now),
-            &mut states,
-        );
-        self.states.set_floating_reports(reports);
+        let evidence = Evidence::new(&self.placements, &self.sessions, &self.health, turn.now);
+        let states = self
+            .readiness
+            .review_states(&self.floating, evidence, states);
 
         self.outputs.extend(self.states.update(
             &self.metrics,
@@ -175,35 +175,34 @@ impl Coordinator {
         let Some(item) = items.find(|item| item.address == source.ip()) else {
             return Some(explain_port::describe_unknown_ip(source));
         };
-        Some(if item.is_floating() {
-            explain_port::describe_floating_ip(item, self.floating.get(item.address))
+        Some(if let IpOwner::Pod { namespace, name } = &item.owner {
+            let target = self.floating.get(item.address);
+            explain_port::describe_floating_ip(item.address, namespace, name, target)
         } else {
             explain_port::describe_egress_port(source, &self.routes)
         })
     }
 
-    /// The Pod of each floating IP in the last [`Output::Status`](crate::messages::Output::Status).
-    pub fn list_floating_reports(&self) -> FloatingReports {
-        self.states.floating_reports().clone()
-    }
-
-    fn find_mapping_fault(&self, address: IpAddr, node: &Name) -> Option<String> {
+    fn find_mapping_fault(&self, address: IpAddr, node: &Name) -> Option<IpCause> {
         if self.floating.get(address)?.pod_ip.is_none() {
-            return Some("the Pod has no IP of that family".to_owned());
+            return Some(IpCause::NoPodIp);
         }
         let faults = &self.health.latest_report(node)?.floating_faults;
         if faults.is_empty() {
             return None;
         }
-        faults.get(&address.to_string()).cloned()
+        faults
+            .get(&address.to_string())
+            .cloned()
+            .map(IpCause::Fault)
     }
 
     /// The traffic of Cilium's own policies needs no netfilter.
-    fn find_bypass(&self, item: &Item) -> Option<String> {
-        if item.egress.starts_with(EGRESS_PREFIX) {
+    fn find_bypass(&self, item: &Item) -> Option<IpCause> {
+        if matches!(item.owner, IpOwner::CiliumPolicy { .. }) {
             return None;
         }
-        self.cni_bypass.clone()
+        self.cni_bypass.clone().map(IpCause::CniBypass)
     }
 
     /// Finds the reason why a hosted egress IP passes no traffic.
@@ -213,10 +212,10 @@ impl Coordinator {
         node: &Name,
         faulty: &HashMap<Option<&str>, BTreeSet<&Name>>,
         now: Instant,
-    ) -> Option<String> {
+    ) -> Option<IpCause> {
         let cut_off = |other: &Name| {
-            let why = match self.health.find_ip_fault(other, item.address) {
-                Some(why) => why.clone(),
+            let fault = match self.health.find_ip_fault(other, item.address) {
+                Some(fault) => fault.clone(),
                 None => self
                     .health
                     .find_path_fault(other, item.address, node, now)?,
@@ -224,7 +223,10 @@ impl Coordinator {
             self.routes
                 .ips_used_on(other)
                 .any(|ip| ip == item.address)
-                .then(|| format!("on Node {other}, {why}"))
+                .then(|| IpCause::FaultOfPodNode {
+                    node: other.clone(),
+                    fault,
+                })
         };
         let mut others = [None, Some(&**node)]
             .into_iter()
@@ -240,19 +242,19 @@ impl Coordinator {
                 self.health.find_pool_fault(node, pool, now)
             }
         });
+        let find_ip_fault = || self.health.find_ip_fault(node, item.address).cloned();
+        let find_outage = || {
+            let mut faults = self.traffic.faults_of(item.address);
+            let outage = faults.find(|fault| self.traffic.is_outage(item.address, fault))?;
+            Some(IpCause::Fault(outage.message.clone()))
+        };
+
         of_pool
+            .map(IpCause::Fault)
             .or_else(|| self.find_bypass(item))
-            .or_else(|| self.health.find_ip_fault(node, item.address).cloned())
+            .or_else(|| find_ip_fault().map(IpCause::Fault))
             .or_else(|| self.find_mapping_fault(item.address, node))
             .or_else(|| others.find_map(cut_off))
-            .or_else(|| {
-                Some(
-                    self.traffic
-                        .faults_of(item.address)
-                        .find(|fault| self.traffic.is_outage(item.address, fault))?
-                        .message
-                        .clone(),
-                )
-            })
+            .or_else(find_outage)
     }
 }

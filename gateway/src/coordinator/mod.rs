@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use holdfast_bridge::gateway::{Cluster, Update};
+use holdfast_gateway_core::{Cluster, Update};
 use holdfast_statemachine::session::Liveness;
 use holdfast_statemachine::{Ledger, Name, Revision};
 use ipnet::IpNet;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::v1;
-use holdfast_k8s_objects::cilium::EGRESS_PREFIX;
+use holdfast_gateway_core::{IpOwner, IpState};
 use holdfast_statemachine::ports::PutPorts;
 use holdfast_statemachine::{Action, Ledger, Name, rules};
 
@@ -13,7 +13,6 @@ use super::Coordinator;
 use crate::certificates::{Certificates, Hosting};
 use crate::messages::Rows;
 use crate::placements::{Item, Placements};
-use crate::sessions::AddressState;
 
 pub(super) fn can_store_ports(ledger: &Ledger) -> bool {
     let put = Action::PutPorts(PutPorts::default());
@@ -40,16 +39,17 @@ pub(super) fn read_certificates(
 
 /// Cilium does the SNAT of its own policies.
 fn has_snat(item: &Item) -> bool {
-    !item.egress.starts_with(EGRESS_PREFIX)
+    !matches!(item.owner, IpOwner::CiliumPolicy { .. })
 }
 
 impl Coordinator {
     pub(super) fn keeps_ports(&self, item: &Item) -> bool {
-        let steering = self.placements.steering.get(&item.egress);
+        let egress = item.owner.egress();
+        let steering = egress.and_then(|egress| self.placements.steering.get(egress));
         steering.is_some_and(|steering| steering.keeps_ports)
     }
 
-    pub(super) fn follow_port_hosts(&mut self, states: &[AddressState], now: Instant) {
+    pub(super) fn follow_port_hosts(&mut self, states: &[IpState], now: Instant) {
         // COMPAT(0.7.0): that agent ignores certificates.
         let is_old = |node: &Name| self.streams.get(node).is_some_and(|it| !it.has_version);
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use holdfast_bridge::gateway::Notice;
+use holdfast_gateway_core::Notice;
 use holdfast_statemachine::session::{Liveness, PutExclusions, PutSessions};
 use holdfast_statemachine::witness::WitnessSet;
 use holdfast_statemachine::{Action, Name};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use holdfast_api::v1;
-use holdfast_bridge::gateway::Notice;
+use holdfast_gateway_core::Notice;
 use holdfast_statemachine::Name;
 
 use super::Coordinator;

@@ -6,15 +6,16 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::v1;
+use holdfast_gateway_core::{IpCause, IpOwner, IpState};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::SessionState;
 use tracing::{debug, debug_span};
 
+use super::Sessions;
 use super::long_leases::LongHolders;
-use super::{AddressState, Sessions};
 use crate::lease::Agent;
 use crate::long_lease::ANY_IP;
-use crate::placements::{Item, Owner, Place, Placements};
+use crate::placements::{Item, Place, Placements, StaticHost};
 
 /// The Nodes that may hold each IP.
 type Holders = HashMap<IpAddr, Vec<Name>>;
@@ -42,7 +43,7 @@ impl Inputs<'_> {
 struct Decisions {
     assignments: HashMap<Name, BTreeMap<IpAddr, v1::Assignment>>,
     /// The IPs that stay on their holder although they are placed elsewhere, with the reason.
-    delayed: HashMap<IpAddr, String>,
+    delayed: HashMap<IpAddr, IpCause>,
 }
 
 impl Decisions {
@@ -63,40 +64,35 @@ fn check_floating_host<'a>(
     address: IpAddr,
     node: &Name,
     agent: Option<&'a Agent>,
-) -> Result<&'a Agent, AddressState> {
+) -> Result<&'a Agent, IpState> {
+    let node = node.clone();
     match agent {
-        Some(agent) if agent.ignores_floating_ips => Err(AddressState::Blocked(format!(
-            "the agent on Node {node} runs with --egress-cilium or must be upgraded, so the \
-             Pod's outbound traffic may leak under another source"
-        ))),
+        Some(agent) if agent.ignores_floating_ips => {
+            Err(IpState::Blocked(IpCause::AgentIgnoresFloatingIps(node)))
+        }
         Some(agent) if agent.may_host_ips() || agent.keeps_floating_ips() => Ok(agent),
-        Some(Agent { error, .. }) if !error.is_empty() => Err(AddressState::Blocked(format!(
-            "the agent on Node {node} has withdrawn: {error}"
-        ))),
+        Some(agent) if !agent.error.is_empty() => {
+            let error = agent.error.clone();
+            Err(IpState::Blocked(IpCause::AgentWithdrawn { node, error }))
+        }
         Some(agent) if !agent.is_leased() && agent.long_lease.holds(address) => {
-            let seconds = agent.long_lease.length().as_secs();
-            let why = format!(
-                "no agent is connected on Node {node}: if the Node is up, the Pod that had \
-                 {address} keeps it until its long lease of {seconds} s expires"
-            );
-            Err(AddressState::Impaired(node.clone(), why))
+            let cause = IpCause::OnlyLongLease {
+                address,
+                node: node.clone(),
+                seconds: agent.long_lease.length().as_secs(),
+            };
+            Err(IpState::Impaired(node, cause))
         }
         Some(agent) if agent.long_lease.holds(ANY_IP) => {
-            let why = "no agent is connected there since the restore, so the Node may host it \
-                       under a long lease";
-            Err(AddressState::Waiting(node.clone(), why.to_owned()))
+            Err(IpState::Waiting(node, IpCause::NoAgentSinceRestore))
         }
-        _ => {
-            let why = "no agent is connected there: if the Node is up, a new Pod's outbound traffic \
-                       may leak once the Node has had no agent for five minutes";
-            Err(AddressState::Waiting(node.clone(), why.to_owned()))
-        }
+        _ => Err(IpState::Waiting(node, IpCause::NoAgent)),
     }
 }
 
 impl Sessions {
     /// Assigns the egress IPs to the agents. Returns the state of each.
-    pub fn assign_ips(&mut self, placements: &Placements, now: Instant) -> Vec<AddressState> {
+    pub fn assign_ips(&mut self, placements: &Placements, now: Instant) -> Vec<IpState> {
         let holders = self.list_holders();
         self.begin_moves(placements, &holders, now);
 
@@ -131,11 +127,12 @@ impl Sessions {
         states
     }
 
-    /// The static IPs, each with its Egress, that would have no Node if theirs were drained.
-    pub fn list_tied_ips<'a>(&self, placements: &'a Placements) -> BTreeSet<(&'a Name, IpAddr)> {
+    /// The static IPs, each with its owner, that would have no Node if theirs were drained.
+    pub fn list_tied_ips<'a>(&self, placements: &'a Placements) -> BTreeSet<(&'a IpOwner, IpAddr)> {
         let listings = self.list_own_addresses(placements);
-        let has_successor = |address: IpAddr, owner: &Owner| {
-            let Ok((host, _)) = Sessions::find_static_host(address, owner, placements, &listings)
+        let has_successor = |address: IpAddr, eligible: &StaticHost| {
+            let Ok((host, _)) =
+                Sessions::find_static_host(address, eligible, placements, &listings)
             else {
                 return false;
             };
@@ -145,7 +142,7 @@ impl Sessions {
                 .filter(|(node, _)| *node != host);
             Sessions::find_static_host(
                 address,
-                owner,
+                eligible,
                 placements,
                 &Listings::from([(address, others.collect())]),
             )
@@ -153,9 +150,9 @@ impl Sessions {
         };
 
         let tied = placements.addresses.iter().filter(
-            |item| matches!(&item.place, Place::Static(owner) if !has_successor(item.address, owner)),
+            |item| matches!(&item.place, Place::Static(eligible) if !has_successor(item.address, eligible)),
         );
-        tied.map(|item| (&item.egress, item.address)).collect()
+        tied.map(|item| (&item.owner, item.address)).collect()
     }
 
     fn list_holders(&self) -> Holders {
@@ -224,7 +221,7 @@ impl Sessions {
     fn advance_moves(
         &mut self,
         placements: &Placements,
-        states: &[AddressState],
+        states: &[IpState],
         decisions: &mut Decisions,
         now: Instant,
     ) {
@@ -237,9 +234,9 @@ impl Sessions {
                 .get(next)
                 .and_then(|all| all.get(&item.address));
 
-            if let Some(why) = decisions.delayed.remove(&item.address) {
-                self.moves.record_blocker(item.address, why, now);
-            } else if matches!(state, AddressState::Hosted(node) if node == next) {
+            if let Some(cause) = decisions.delayed.remove(&item.address) {
+                self.moves.record_blocker(item.address, cause, now);
+            } else if matches!(state, IpState::Hosted(node) if node == next) {
                 self.moves.finish(item.address);
             } else if assignment.is_some() {
                 self.moves.record_assignment(item.address);
@@ -247,9 +244,9 @@ impl Sessions {
         }
     }
 
-    fn assign_ip(&self, item: &Item, inputs: &Inputs, decisions: &mut Decisions) -> AddressState {
+    fn assign_ip(&self, item: &Item, inputs: &Inputs, decisions: &mut Decisions) -> IpState {
         let _span =
-            debug_span!("placement", egress = %item.egress, address = %item.address).entered();
+            debug_span!("placement", egress = %item.owner, address = %item.address).entered();
 
         if let Some(node) = self.keep_inherited_ip(item, inputs, decisions) {
             debug!(%node, "leaving the IP on its host during the recovery");
@@ -263,11 +260,11 @@ impl Sessions {
         // Continuing an assignment is always safe, and stopping it helps only if nothing else
         // delays the move.
         if let Some((holder, previous)) = self.find_previous_placement(item, inputs)
-            && let Some(why) = self.find_reason_to_stay(item, holder, inputs)
+            && let Some(cause) = self.find_reason_to_stay(item, holder, inputs)
         {
-            debug!(node = %holder, why, "leaving the IP on its previous Node");
+            debug!(node = %holder, why = cause.to_string(), "leaving the IP on its previous Node");
             decisions.assign(holder, item, previous.epoch);
-            decisions.delayed.insert(item.address, why);
+            decisions.delayed.insert(item.address, cause);
             return self.describe_hosting(
                 item.address,
                 holder,
@@ -308,9 +305,9 @@ impl Sessions {
                 .holders_of(item.address)
                 .iter()
                 .find(|holder| *holder != node);
-            if let Some(why) = self.find_assignment_blocker(item, node, other_holder, inputs) {
-                debug!(%node, why, "delaying the assignment");
-                return AddressState::Waiting(node.clone(), why);
+            if let Some(cause) = self.find_assignment_blocker(item, node, other_holder, inputs) {
+                debug!(%node, why = cause.to_string(), "delaying the assignment");
+                return IpState::Waiting(node.clone(), cause);
             }
             debug!(%node, epoch = item.assignment.epoch, "assigning the IP");
         }
@@ -344,15 +341,15 @@ impl Sessions {
     }
 
     /// Why the next Node could not take the IP if its holder released it now.
-    fn find_reason_to_stay(&self, item: &Item, holder: &Name, inputs: &Inputs) -> Option<String> {
+    fn find_reason_to_stay(&self, item: &Item, holder: &Name, inputs: &Inputs) -> Option<IpCause> {
         let Ok((next, agent)) = self.find_host(item, inputs.placements, &inputs.listings) else {
-            return Some("no agent there can host it".to_owned());
+            return Some(IpCause::NoNextAgent);
         };
 
         let has_answered =
             next == holder || (agent.has_stream() && self.moves.has_answer(item.address));
         self.find_assignment_blocker(item, next, None, inputs)
-            .or_else(|| (!has_answered).then(|| "its agent has not answered".to_owned()))
+            .or_else(|| (!has_answered).then_some(IpCause::MoveUnanswered))
     }
 
     /// Why a Node may not be assigned an IP that it lacks.
@@ -362,14 +359,11 @@ impl Sessions {
         node: &Name,
         other_holder: Option<&Name>,
         inputs: &Inputs,
-    ) -> Option<String> {
+    ) -> Option<IpCause> {
         // A later leader must wait for this Node, and this one must notice its loss within a lease.
         let agent = &self.agents[node];
         if !agent.accepts_new_ips() || !agent.is_awake() {
-            return Some(
-                self.explain_silence(node)
-                    .unwrap_or_else(|| "its agent is not ready".to_owned()),
-            );
+            return Some(self.explain_silence(node).unwrap_or(IpCause::AgentNotReady));
         }
 
         // Two Nodes must never answer for one IP, and a Node that has not reported may have any.
@@ -382,37 +376,34 @@ impl Sessions {
         if let Some(other) = other_holder.or(unreported) {
             return Some(
                 self.explain_silence(other)
-                    .unwrap_or_else(|| format!("Node {other} may still host it")),
+                    .unwrap_or_else(|| IpCause::AwaitsRelease(other.clone())),
             );
         }
 
-        if let Some(why) = self.find_long_lease_blocker(item, node, &inputs.long_holders) {
-            return Some(why);
+        if let Some(cause) = self.find_long_lease_blocker(item, node, &inputs.long_holders) {
+            return Some(cause);
         }
 
         // The assignment would revive the old SNAT rules, which may be another Egress's.
         if agent.has_stale_placement(item.address, item.assignment.epoch) {
-            return Some("its agent has not released an earlier placement of the IP".to_owned());
+            return Some(IpCause::AwaitsOwnRelease);
         }
 
         // A restored ledger may lack the session of the Node that holds the IP.
         let is_in_doubt = self.witnesses.has_unconfirmed_set();
-        is_in_doubt.then(|| {
-            format!(
-                "a lease from before the restore may still be valid, and {}",
-                self.remedy
-            )
+        is_in_doubt.then(|| IpCause::LeaseBeforeRestore {
+            remedy: self.remedy.clone(),
         })
     }
 
     /// Why a Node's last report may be stale.
-    fn explain_silence(&self, node: &Name) -> Option<String> {
-        self.overdue.contains(node).then(|| {
-            format!(
-                "the agent on Node {node} is unresponsive, and {}",
-                self.remedy
-            )
-        })
+    fn explain_silence(&self, node: &Name) -> Option<IpCause> {
+        self.overdue
+            .contains(node)
+            .then(|| IpCause::AgentUnresponsive {
+                node: node.clone(),
+                remedy: self.remedy.clone(),
+            })
     }
 
     /// Derives an assigned IP's state from its Node's report.
@@ -421,17 +412,21 @@ impl Sessions {
         address: IpAddr,
         node: &Name,
         reported: Option<&v1::CarriedAddress>,
-    ) -> AddressState {
+    ) -> IpState {
         match (reported, self.explain_silence(node)) {
-            (Some(report), None) if report.realised => AddressState::Hosted(node.clone()),
-            (Some(report), Some(why)) if report.realised => {
-                AddressState::Impaired(node.clone(), why)
+            (Some(report), None) if report.realised => IpState::Hosted(node.clone()),
+            (Some(report), Some(cause)) if report.realised => {
+                IpState::Impaired(node.clone(), cause)
             }
-            (Some(v1::CarriedAddress { obstacle, .. }), _) if !obstacle.is_empty() => {
-                let why = format!("Node {node} cannot host {address}: {obstacle}");
-                AddressState::Failed(node.clone(), why)
+            (Some(report), _) if !report.obstacle.is_empty() => {
+                let cause = IpCause::AgentFailed {
+                    address,
+                    node: node.clone(),
+                    error: report.obstacle.clone(),
+                };
+                IpState::Failed(node.clone(), cause)
             }
-            _ => AddressState::Configuring(node.clone()),
+            _ => IpState::Configuring(node.clone()),
         }
     }
 
@@ -495,30 +490,25 @@ impl Sessions {
         item: &'a Item,
         placements: &Placements,
         listings: &Listings<'a>,
-    ) -> Result<(&'a Name, &'a Agent), AddressState> {
+    ) -> Result<(&'a Name, &'a Agent), IpState> {
         let address = item.address;
         match &item.place {
-            Place::Nowhere => Err(AddressState::Unplaced),
-            Place::Refused(why) => Err(AddressState::Blocked(why.clone())),
+            Place::Nowhere => Err(IpState::Unplaced),
+            Place::Refused(cause) => Err(IpState::Blocked(cause.clone())),
             Place::On(node) => match self.agents.get(node) {
                 agent if item.is_floating() => {
                     Ok((node, check_floating_host(address, node, agent)?))
                 }
                 Some(agent) if agent.may_host_ips() => Ok((node, agent)),
                 Some(agent) if agent.state() == Some(&SessionState::Vanished) => {
-                    Err(AddressState::Blocked(format!(
-                        "{address} stays on Node {node}, because many agents became unresponsive at once: if the Node has \
-                     failed, run `holdfast drain {node}`"
-                    )))
+                    let node = node.clone();
+                    Err(IpState::Blocked(IpCause::AgentVanished { address, node }))
                 }
-                _ => Err(AddressState::Waiting(
-                    node.clone(),
-                    "no agent there hosts egress IPs".to_owned(),
-                )),
+                _ => Err(IpState::Waiting(node.clone(), IpCause::NoHostingAgent)),
             },
-            Place::Static(owner) => {
-                Sessions::find_static_host(address, owner, placements, listings)
-                    .map_err(|error| AddressState::Blocked(error.to_string()))
+            Place::Static(eligible) => {
+                Sessions::find_static_host(address, eligible, placements, listings)
+                    .map_err(IpState::Blocked)
             }
         }
     }
@@ -527,73 +517,52 @@ impl Sessions {
     /// too.
     fn find_static_host<'a>(
         address: IpAddr,
-        owner: &Owner,
+        eligible: &StaticHost,
         placements: &Placements,
         listings: &Listings<'a>,
-    ) -> Result<(&'a Name, &'a Agent), StaticOwnerError> {
+    ) -> Result<(&'a Name, &'a Agent), IpCause> {
         let hosts = |agent: &Agent| {
             agent
                 .may_hold
                 .as_ref()
                 .is_some_and(|held| held.contains(&address))
         };
-        let mut owners = listings.get(&address).cloned().unwrap_or_default();
-        let first = owners
+        let mut candidates = listings.get(&address).cloned().unwrap_or_default();
+        let first = candidates
             .first()
             .map(|(node, _)| *node)
-            .ok_or(StaticOwnerError::Absent { address })?;
+            .ok_or(IpCause::OnNoInterface(address))?;
 
-        owners.retain(|(node, _)| {
+        candidates.retain(|(node, _)| {
             placements
                 .nodes
                 .get(*node)
                 .is_some_and(|host| !host.is_drained)
         });
-        match owner {
-            _ if owners.is_empty() => {
-                return Err(StaticOwnerError::Drained {
+        match eligible {
+            _ if candidates.is_empty() => {
+                return Err(IpCause::OnDrainedNode {
                     address,
                     node: first.clone(),
                 });
             }
-            Owner::Only(named) => owners.retain(|(node, _)| *node == named),
-            Owner::Any if !owners.iter().any(|(_, agent)| hosts(agent)) => {}
-            Owner::Any | Owner::Unknown => owners.retain(|(_, agent)| hosts(agent)),
+            StaticHost::Only(named) => candidates.retain(|(node, _)| *node == named),
+            StaticHost::Any if !candidates.iter().any(|(_, agent)| hosts(agent)) => {}
+            StaticHost::Any | StaticHost::Unknown => candidates.retain(|(_, agent)| hosts(agent)),
         }
 
-        match (&owners[..], owner) {
+        match (&candidates[..], eligible) {
             ([only], _) => Ok(*only),
-            ([(one, _), (other, _), ..], _) => Err(StaticOwnerError::Ambiguous {
+            ([(one, _), (other, _), ..], _) => Err(IpCause::OnSeveralNodes {
                 address,
                 one: Name::clone(one),
                 other: Name::clone(other),
             }),
-            ([], Owner::Only(named)) => Err(StaticOwnerError::Misnamed {
+            ([], StaticHost::Only(named)) => Err(IpCause::WrongStaticNode {
                 address,
                 node: named.clone(),
             }),
-            ([], _) => Err(StaticOwnerError::Unlisted),
+            ([], _) => Err(IpCause::EgressesNotListed),
         }
     }
-}
-
-/// Why no Node hosts a static egress IP.
-#[derive(Debug, thiserror::Error)]
-enum StaticOwnerError {
-    #[error("no Node has {address} on an interface")]
-    Absent { address: IpAddr },
-    #[error("Node {node} has {address}, but is drained")]
-    Drained { address: IpAddr, node: Name },
-    #[error(
-        "several Nodes have {address}: {one} and {other}: name one in the annotation holdfast.dev/static-node"
-    )]
-    Ambiguous {
-        address: IpAddr,
-        one: Name,
-        other: Name,
-    },
-    #[error("holdfast.dev/static-node names Node {node}, which is drained or lacks {address}")]
-    Misnamed { address: IpAddr, node: Name },
-    #[error("the leader has not listed the Egresses yet")]
-    Unlisted,
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Instant;
 
+use holdfast_gateway_core::IpCause;
 use holdfast_statemachine::session::Session;
 use holdfast_statemachine::{Ledger, Name};
 use tracing::info;
@@ -104,7 +105,7 @@ impl Sessions {
         item: &Item,
         node: &Name,
         holders: &LongHolders,
-    ) -> Option<String> {
+    ) -> Option<IpCause> {
         // Another boot under the same name may be another machine.
         let find_rival = |address: IpAddr| {
             let mut all = holders.get(&address)?.iter();
@@ -113,14 +114,13 @@ impl Sessions {
 
         if let Some((holder, agent)) = find_rival(item.address) {
             let seconds = agent.long_lease.length().as_secs();
-            let boot = if *holder == node {
-                "an earlier boot of "
+            let is_same_node = *holder == node;
+            let node = Name::clone(holder);
+            return Some(if is_same_node {
+                IpCause::LongLeaseOfEarlierBoot { node, seconds }
             } else {
-                ""
-            };
-            return Some(format!(
-                "{boot}Node {holder} may still host it, until its long lease of {seconds} s expires"
-            ));
+                IpCause::LongLease { node, seconds }
+            });
         }
 
         let may_have_floated = self
@@ -132,10 +132,9 @@ impl Sessions {
         }
 
         let (holder, agent) = find_rival(ANY_IP)?;
-        let seconds = agent.long_lease.length().as_secs();
-        Some(format!(
-            "no agent on Node {holder} has reported since the restore, so a long lease of \
-             {seconds} s may still be valid there"
-        ))
+        Some(IpCause::LongLeaseBeforeRestore {
+            node: Name::clone(holder),
+            seconds: agent.long_lease.length().as_secs(),
+        })
     }
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
+use holdfast_gateway_core::{IpOwner, IpState};
 use holdfast_statemachine::session::{Liveness, Session, SessionState};
 use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
 
-use super::{AddressState, Sessions};
+use super::Sessions;
 use crate::lease::{Agent, Identity};
 use crate::metrics::Metrics;
 use crate::options::{GatewayOptions, with_margin};
@@ -79,7 +80,7 @@ fn placements() -> Placements {
         ..Default::default()
     };
     let item = Item {
-        egress: "e".into(),
+        owner: IpOwner::Egress("e".into()),
         address,
         pool: Some("p".into()),
         place: Place::On("b".into()),
@@ -162,13 +163,13 @@ fn no_ip_is_assigned_while_a_possible_holder_has_not_reported() {
     report(&mut sessions, "b", now);
     assert!(matches!(
         sessions.assign_ips(&placements(), now)[..],
-        [AddressState::Waiting(..)]
+        [IpState::Waiting(..)]
     ));
 
     report(&mut sessions, "a", now);
     assert_eq!(
         sessions.assign_ips(&placements(), now),
-        [AddressState::Configuring("b".into())]
+        [IpState::Configuring("b".into())]
     );
 }
 

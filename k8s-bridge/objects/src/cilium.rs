@@ -1,19 +1,13 @@
-//! `cilium.io/v2` CiliumEgressGatewayPolicy, and the names of the ledger's Egresses that hold its
-//! IPs.
+//! `cilium.io/v2` CiliumEgressGatewayPolicy.
 
 use std::net::IpAddr;
 
-use holdfast_statemachine::owner_kind::POLICY_PREFIX;
 use holdfast_statemachine::{Name, address};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::ObjectMeta;
 use super::metadata::null_is_default;
-
-/// The prefix of the ledger's Egresses for Cilium policies. No Kubernetes object has a colon in its
-/// name.
-pub const EGRESS_PREFIX: &str = POLICY_PREFIX;
 
 /// A policy of Cilium's egress gateway.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

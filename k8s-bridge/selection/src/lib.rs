@@ -26,4 +26,4 @@ pub use pod_selection::PodSelection;
 pub use precedence::ByDestination;
 pub use rules::Rule;
 pub use sandboxes::NodeSandboxes;
-pub use selection::{PodAddress, RunningPod, Selection, is_floating_owner};
+pub use selection::{FLOATING_PLACEHOLDER, PodAddress, RunningPod, Selection};

@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use holdfast_k8s_objects::static_pod;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::command::Labels;
-use holdfast_statemachine::owner_kind::parse_floating_owner;
 
 use super::groups::{GroupId, LabelGroups, Overlaps, Reach};
 use super::pod_counts::{PodCounts, SelectedPod};
@@ -16,15 +15,8 @@ use super::rules::Rule;
 use super::sandboxes::{NodeSandboxes, Sandboxes};
 
 /// The Egress of a Pod that asks for a floating IP, where it has no other. It has no IP, so the
-/// traffic is dropped until the Pod's Node hosts the floating one.
-const FLOATING_PLACEHOLDER: &str = "(floating)";
-
-/// Whether a name in the place of an Egress's stands for a Pod's floating IPs. Users must not be
-/// shown it as an Egress.
-#[doc(hidden)]
-pub fn is_floating_owner(egress: &str) -> bool {
-    egress == FLOATING_PLACEHOLDER || parse_floating_owner(egress).is_some()
-}
+/// traffic is dropped until the Pod's Node hosts the floating one. Users must not be shown it.
+pub const FLOATING_PLACEHOLDER: &str = "(floating)";
 
 /// The Pod and the Egresses of one Pod IP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,8 +2,11 @@
 
 use std::net::IpAddr;
 
+use holdfast_gateway_core::IpState;
+
 /// Why a Pod lacks a floating IP that works.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the fields are named for what they are")]
 pub enum FloatingCause {
     /// The Pod does not ask for one.
     #[error(
@@ -38,14 +41,14 @@ pub enum FloatingCause {
     #[error("floating IP {0} does not work: no agent has confirmed it")]
     Unconfirmed(IpAddr),
     /// The IP may have worked under the previous leader, and this one has no evidence yet.
-    #[error("floating IP {0} is not confirmed: {1}")]
-    NoEvidence(IpAddr, String),
+    #[error("floating IP {address} is not confirmed: {}", state.explain(*address))]
+    NoEvidence { address: IpAddr, state: IpState },
     /// The Pod has chosen a network that gives it no interface on its Node, or has just lost it.
-    #[error("floating IP {0} does not work: {1}")]
-    NoPodInterface(IpAddr, String),
+    #[error("floating IP {address} does not work: {}", state.explain(*address))]
+    NoPodInterface { address: IpAddr, state: IpState },
     /// Any other reason that the gateway gives.
-    #[error("floating IP {0} does not work: {1}")]
-    NotHosted(IpAddr, String),
+    #[error("floating IP {address} does not work: {}", state.explain(*address))]
+    NotHosted { address: IpAddr, state: IpState },
 }
 
 impl FloatingCause {
@@ -53,12 +56,12 @@ impl FloatingCause {
     pub(crate) fn needs_event(&self) -> bool {
         !matches!(
             self,
-            Self::NotScheduled | Self::NoSandbox | Self::Terminating | Self::NoEvidence(..)
+            Self::NotScheduled | Self::NoSandbox | Self::Terminating | Self::NoEvidence { .. }
         )
     }
 
     /// Whether nothing is known of the IP.
     pub fn is_lack_of_evidence(&self) -> bool {
-        matches!(self, Self::NoEvidence(..))
+        matches!(self, Self::NoEvidence { .. })
     }
 }

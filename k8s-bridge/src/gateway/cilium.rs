@@ -7,15 +7,14 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use holdfast_gateway_core::OwnerStatuses;
 use holdfast_k8s_client::Live;
-use holdfast_k8s_objects::cilium::EGRESS_PREFIX;
 use holdfast_k8s_objects::opaque_fields::OpaqueFields;
 use holdfast_k8s_objects::{CiliumPolicy, Object};
-use holdfast_k8s_status::{Realisations, Realised};
 use holdfast_k8s_translate::annotations::HOSTED_SINCE;
 use holdfast_k8s_translate::{CiliumRequest, is_managed_policy, parse_cilium_request};
 use holdfast_statemachine::command::{DeleteEgress, EgressItem, PutEgress};
-use holdfast_statemachine::owner_kind::EgressOwner;
+use holdfast_statemachine::owner_kind::{EgressOwner, name_policy_egress};
 use holdfast_statemachine::row::{CoolingRow, EgressItemRow, EgressRow, Holder};
 use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind, Source, Waiting, pool_spec};
 use jiff::Timestamp;
@@ -88,7 +87,7 @@ fn list_egresses<'a>(
     ledger: &'a Ledger,
     prefix: &str,
 ) -> impl Iterator<Item = (&'a Name, &'a EgressRow)> + use<'a> {
-    let first = Name::from(format!("{EGRESS_PREFIX}{prefix}"));
+    let first = name_policy_egress(prefix);
     let rows = ledger
         .tables()
         .egresses()
@@ -250,7 +249,7 @@ fn choose_name(
             .get(&address)
             .filter(CoolingRow::is_closed)
             .and_then(former)
-            .filter(|name| name.starts_with(EGRESS_PREFIX))
+            .filter(|name| matches!(EgressOwner::parse(name), EgressOwner::CiliumPolicy(_)))
     } else {
         let own = tables
             .cooling()
@@ -277,9 +276,9 @@ fn choose_name(
                     .any(|item| item.granted().is_none_or(|it| named.contains(&it)))
         })
     };
-    let plain = format!("{EGRESS_PREFIX}{}", policy.metadata.name);
+    let plain = name_policy_egress(&policy.metadata.name);
     let numbered = (2..).map(|number| Name::from(format!("{plain}:{number}")));
-    std::iter::once(Name::from(&plain))
+    std::iter::once(plain.clone())
         .chain(numbered)
         .find(|name| !is_taken(name))
         .expect("a number is free")
@@ -315,12 +314,12 @@ pub fn find_unused_egresses(
 
 /// The `spec.egressGateway` to apply to a policy. `None` if it needs no write.
 ///
-/// `realised` looks up the agents' reports of an Egress. It returns `None` until this leader has
+/// `find_statuses` looks up the verdicts on an Egress's IPs. It returns `None` until this leader has
 /// any.
 pub fn compute_gateway_update(
     ledger: &Ledger,
     live: &Live,
-    realised: impl Fn(&Name) -> Option<Realisations>,
+    find_statuses: impl Fn(&Name) -> Option<OwnerStatuses>,
 ) -> (Option<Value>, Option<Blocker>) {
     let Some(policy) = as_policy(live) else {
         return (None, None);
@@ -333,10 +332,10 @@ pub fn compute_gateway_update(
     if let Some((egress, _)) = find_egress(ledger, policy, &request) {
         // Until this leader has reports, it cannot tell whether the selected Node still hosts the
         // IP.
-        let Some(states) = realised(egress) else {
+        let Some(statuses) = find_statuses(egress) else {
             return (None, None);
         };
-        hosted = find_host(ledger, policy, egress, &states);
+        hosted = find_host(ledger, policy, egress, &statuses);
     }
 
     // Cilium does not notice an address that appears later, so a policy gets a new IP only with its
@@ -367,14 +366,14 @@ pub fn compute_gateway_update(
 pub(crate) fn compute_hosted_since(
     ledger: &Ledger,
     live: &Live,
-    realised: impl Fn(&Name) -> Option<Realisations>,
+    find_statuses: impl Fn(&Name) -> Option<OwnerStatuses>,
 ) -> Option<(Timestamp, bool)> {
     let policy = as_policy(live)?;
     let (egress, _) = find_egress(ledger, policy, &resolve_request(ledger, policy)?)?;
-    let states = realised(egress)?;
-    let (_, address) = find_host(ledger, policy, egress, &states).ok()??;
+    let statuses = find_statuses(egress)?;
+    let (_, address) = find_host(ledger, policy, egress, &statuses).ok()??;
 
-    let since = Timestamp::from_millisecond(states.get(&address)?.since.try_into().ok()?).ok()?;
+    let since = Timestamp::from_millisecond(statuses.get(&address)?.since.try_into().ok()?).ok()?;
     let written = policy
         .metadata
         .annotations
@@ -392,7 +391,7 @@ fn find_host(
     ledger: &Ledger,
     policy: &CiliumPolicy,
     egress: &Name,
-    states: &Realisations,
+    statuses: &OwnerStatuses,
 ) -> Result<Option<(Value, IpAddr)>, Blocker> {
     let Some(address) = ledger.tables().egresses()[egress].items[0].granted() else {
         let lasting = ledger
@@ -415,11 +414,12 @@ fn find_host(
     }
 
     // A placement is not enough: only the agent's report shows that the Node has the IP.
-    match states.get(&address).map(|it| &it.state) {
-        Some(Realised::On(node) | Realised::Impaired(node, _)) => {
-            Ok(Some((select_node(ledger, node)?, address)))
-        }
-        Some(Realised::Unplaced | Realised::Pending(_) | Realised::Blocked(_)) | None => Ok(None),
+    match statuses
+        .get(&address)
+        .and_then(|status| status.state.host())
+    {
+        Some(node) => Ok(Some((select_node(ledger, node)?, address))),
+        None => Ok(None),
     }
 }
 

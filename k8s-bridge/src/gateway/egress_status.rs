@@ -1,31 +1,31 @@
 //! The part of an Egress's status that comes from the gateway rather than the ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::identity;
 use std::sync::Arc;
 
+use holdfast_gateway_core::{IpOwner, OwnerStatuses};
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_selection::Overlaps;
-use holdfast_k8s_status::Realisations;
 use holdfast_statemachine::Name;
-use holdfast_statemachine::owner_kind::parse_floating_owner;
 use parking_lot::Mutex;
 
-use super::view::{GatewayView, OwnerState};
+use super::view::GatewayView;
 use crate::watch::{Objects, WorkQueues};
 
-/// A value for each Egress. `None` until this leader session has computed them.
-type ByEgress<T> = Mutex<Option<BTreeMap<Name, T>>>;
+/// A value for each Egress or owner. `None` until this leader session has computed them.
+type Findings<K, T> = Mutex<Option<BTreeMap<K, T>>>;
 
 /// The gateway's status inputs in one leader session. An Egress is queued for a write whenever its
 /// inputs change.
 pub struct GatewayStatus {
     objects: Arc<Objects>,
     queues: Arc<WorkQueues>,
-    realised: ByEgress<OwnerState>,
-    older: ByEgress<BTreeSet<Name>>,
-    selected: ByEgress<u32>,
-    overridden: ByEgress<bool>,
+    statuses: Findings<IpOwner, OwnerStatuses>,
+    older: Findings<Name, BTreeSet<Name>>,
+    selected: Findings<Name, u32>,
+    overridden: Findings<Name, bool>,
     pod_range_warning: Mutex<Option<String>>,
 }
 
@@ -35,7 +35,7 @@ impl GatewayStatus {
         GatewayStatus {
             objects,
             queues,
-            realised: Mutex::default(),
+            statuses: Mutex::default(),
             older: Mutex::default(),
             selected: Mutex::default(),
             overridden: Mutex::default(),
@@ -43,24 +43,24 @@ impl GatewayStatus {
         }
     }
 
-    /// The data plane state of an Egress's IPs. `None` until the gateway has published.
-    pub fn realised(&self, egress: &Name) -> Option<Realisations> {
-        Some(self.find_state(egress)?.realised)
+    /// The verdicts on an owner's IPs. `None` until the gateway has published.
+    pub fn find_statuses(&self, owner: &IpOwner) -> Option<OwnerStatuses> {
+        find(&self.statuses, owner)
     }
 
-    /// The same for any owner, with the Pod of each floating IP.
-    pub fn find_state(&self, owner: &Name) -> Option<OwnerState> {
-        find_for_egress(&self.realised, owner)
+    /// The same for one of the ledger's Egresses.
+    pub fn find_egress_statuses(&self, egress: &Name) -> Option<OwnerStatuses> {
+        self.find_statuses(&IpOwner::from_egress(egress.clone()))
     }
 
     /// The older Egresses to which an Egress loses Pods. `None` until the Pods are listed.
     pub fn older(&self, egress: &Name) -> Option<BTreeSet<Name>> {
-        find_for_egress(&self.older, egress)
+        find(&self.older, egress)
     }
 
     /// The number of Pods that an Egress applies to. `None` until the Pods are listed.
     pub fn selected(&self, egress: &Name) -> Option<u32> {
-        find_for_egress(&self.selected, egress)
+        find(&self.selected, egress)
     }
 
     /// The warning of a Pod outside all exempt ranges.
@@ -94,7 +94,7 @@ impl GatewayStatus {
 
     /// Whether an Egress selects a Pod that has a floating IP.
     pub fn is_overridden(&self, egress: &Name) -> bool {
-        find_for_egress(&self.overridden, egress) == Some(true)
+        find(&self.overridden, egress) == Some(true)
     }
 
     /// Replaces the Egresses for which that holds.
@@ -102,12 +102,13 @@ impl GatewayStatus {
         self.replace_and_enqueue(
             &self.overridden,
             egresses.into_iter().map(|egress| (egress, true)).collect(),
+            IpOwner::from_egress,
         );
     }
 
     /// Replaces all overlaps.
     pub fn put_overlaps(&self, overlaps: Overlaps) {
-        self.replace_and_enqueue(&self.older, overlaps);
+        self.replace_and_enqueue(&self.older, overlaps, IpOwner::from_egress);
     }
 
     /// Copies the state that the gateway publishes in this term, until the future is dropped.
@@ -116,7 +117,7 @@ impl GatewayStatus {
         published.mark_changed();
         while published.changed().await.is_ok() {
             let latest = published.borrow_and_update().clone();
-            if let Some((_, realised)) = latest.filter(|(of, _)| *of == term) {
+            if let Some((_, statuses)) = latest.filter(|(of, _)| *of == term) {
                 let warning = view.pod_range_warning.lock().clone();
                 if std::mem::replace(&mut *self.pod_range_warning.lock(), warning.clone())
                     != warning
@@ -126,7 +127,7 @@ impl GatewayStatus {
                         .add_all(self.objects.cache.keys(Kind::Egress));
                 }
 
-                self.replace_and_enqueue(&self.realised, realised);
+                self.replace_and_enqueue(&self.statuses, statuses, identity);
                 // Any number of them may share the IP of one Egress.
                 self.queues
                     .mirror
@@ -136,7 +137,12 @@ impl GatewayStatus {
         }
     }
 
-    fn replace_and_enqueue<T: PartialEq>(&self, findings: &ByEgress<T>, now: BTreeMap<Name, T>) {
+    fn replace_and_enqueue<K: Clone + Ord, T: PartialEq>(
+        &self,
+        findings: &Findings<K, T>,
+        now: BTreeMap<K, T>,
+        to_owner: fn(K) -> IpOwner,
+    ) {
         let mut findings = findings.lock();
         let mut egresses = if findings.is_none() {
             self.objects.cache.keys(Kind::Egress)
@@ -146,17 +152,15 @@ impl GatewayStatus {
         let before = findings.take().unwrap_or_default();
         let now = findings.insert(now);
 
-        for name in before
-            .keys()
-            .chain(now.keys())
-            .filter(|name| before.get(*name) != now.get(*name))
-        {
-            match parse_floating_owner(name) {
-                Some((namespace, pod)) => self
-                    .queues
-                    .floating
-                    .add(Key::pod(&namespace.into(), &pod.into())),
-                None => egresses.push(Key::cluster(Kind::Egress, name.clone())),
+        let keys = before.keys().chain(now.keys());
+        for key in keys.filter(|key| before.get(*key) != now.get(*key)) {
+            match to_owner(key.clone()) {
+                IpOwner::Egress(egress) | IpOwner::CiliumPolicy { egress } => {
+                    egresses.push(Key::cluster(Kind::Egress, egress));
+                }
+                IpOwner::Pod { namespace, name } => {
+                    self.queues.floating.add(Key::pod(&namespace, &name));
+                }
             }
         }
         if !egresses.is_empty() {
@@ -165,9 +169,9 @@ impl GatewayStatus {
     }
 }
 
-fn find_for_egress<T: Clone + Default>(findings: &ByEgress<T>, egress: &Name) -> Option<T> {
+fn find<K: Ord, T: Clone + Default>(findings: &Findings<K, T>, key: &K) -> Option<T> {
     let findings = findings.lock();
     findings
         .as_ref()
-        .map(|all| all.get(egress).cloned().unwrap_or_default())
+        .map(|all| all.get(key).cloned().unwrap_or_default())
 }

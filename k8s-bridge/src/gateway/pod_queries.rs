@@ -12,12 +12,6 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 use tokio::sync::{mpsc, oneshot};
 
-/// This replica has not listed the Pods: it is not the leader, or the API server has not responded
-/// yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the leader has not listed the Pods yet")]
-pub struct NotListed;
-
 /// A request to the tracker to explain one Pod.
 #[derive(Debug)]
 pub struct ExplainRequest {

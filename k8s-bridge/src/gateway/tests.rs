@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_fake_api::Api;
+use holdfast_gateway_core::{KubernetesView, NotListed, Update, bandwidth};
 use holdfast_k8s_client::{Egresses, IpPools, Namespaces, Nodes, Pods, Watchable, Watched};
 use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
@@ -16,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
-use crate::gateway::{GatewayStatus, GatewayView, NotListed, Source, Tracker, Update, bandwidth};
+use crate::gateway::{GatewayStatus, GatewayView, Source, Tracker};
 use crate::in_memory::InMemory;
 use crate::ledger::Ledger;
 use crate::ledger::any_ledger::AnyLedger;

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures::StreamExt;
+use holdfast_gateway_core::Update;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::opaque_fields::OpaqueFields;
 use holdfast_k8s_objects::steering::Steering;
@@ -28,7 +29,7 @@ use super::egress_status::GatewayStatus;
 use super::pod_queries::{ExplainRequest, PodReader};
 use super::pod_ranges::{CniRange, ExemptRanges, list_ranges_of_new_pods, poll_pod_ranges};
 use super::service_cidrs::poll_service_cidrs;
-use super::view::{GatewayView, Source, Update};
+use super::view::{GatewayView, Source};
 use crate::ledger::term_ledger::TermLedger;
 use crate::watch::WatchEvent;
 

@@ -2,65 +2,30 @@
 //! other.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_k8s_selection::{NodeSandboxes, PodAddress, PodSelection};
-use holdfast_k8s_status::{Realisation, Realisations};
+use futures::future::BoxFuture;
+use holdfast_gateway_core::{
+    BgpConflicts, IpOwner, IpStatuses, KubernetesView, NotListed, Notice, OwnerStatuses,
+    SpeakerConfig, Update,
+};
+use holdfast_k8s_selection::{NodeSandboxes, PodSelection};
 use holdfast_statemachine::Name;
-use holdfast_statemachine::owner_kind::parse_floating_owner;
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::cluster::Cluster;
-use super::floating_report::FloatingReports;
-use super::pod_queries::{ExplainRequest, NotListed, PodQueries, PodReader};
-use super::speaker_config::SpeakerConfig;
+use super::pod_queries::{ExplainRequest, PodQueries, PodReader};
 
-/// The changes since the previous update.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Update {
-    /// Whether this is a snapshot, which replaces all earlier updates.
-    pub whole: bool,
-    /// Addresses of Pods, selected or not. An address with `None` is no longer known to be a Pod's.
-    pub pods: Vec<(IpAddr, Option<PodAddress>)>,
-    /// The cluster, if it has changed or the update is a snapshot.
-    pub cluster: Option<Cluster>,
-    /// Whether each Node awaits a Pod: one that an Egress selects, is neither terminated nor being
-    /// deleted, and has no address or no sandbox. Lists the Nodes for which that has changed, or in
-    /// a snapshot all for which it is true.
-    pub awaited: Vec<(Name, bool)>,
-}
-
-/// A fact about Nodes that the bridge shows in Events and conditions.
-#[derive(Clone, Debug)]
-pub enum Notice {
-    /// A Node is about to lose the IPs of some pools, for this reason.
-    Exclusion(Name, String),
-    /// A Node has a new warning.
-    Warning(Name, String),
-    /// By BGPPolicy, the Nodes whose speaker leaves a router to another daemon.
-    BgpConflicts(BgpConflicts),
-}
-
-pub(super) type BgpConflicts = BTreeMap<Name, BTreeSet<Name>>;
 /// The maximum number of warnings that are queued for Events.
 const WARNINGS_MAX: usize = 64;
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The data plane state of the IPs of one Egress or Pod.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct OwnerState {
-    pub(crate) realised: Realisations,
-    pub(crate) floating: FloatingReports,
-}
-
-/// The latest term in which the gateway has published, and the state of each owner in that term.
-pub(super) type Published = Option<(u64, BTreeMap<Name, OwnerState>)>;
+/// The latest term in which the gateway has published, and its verdicts in that term.
+pub(super) type Published = Option<(u64, BTreeMap<IpOwner, OwnerStatuses>)>;
 
 /// The gateway's view of the Kubernetes API. A replica has one for all its terms.
 #[derive(Debug, Default)]
@@ -96,11 +61,8 @@ struct Subscription {
     warnings: Option<mpsc::Sender<(Name, String)>>,
 }
 
-impl GatewayView {
-    /// Starts a subscription, and ends the previous one. The first update comes once this leader
-    /// has listed all that it needs. It is a snapshot, as is the first of each later leader
-    /// session. A session that has ended sends nothing.
-    pub fn subscribe(&self) -> mpsc::UnboundedReceiver<Update> {
+impl KubernetesView for GatewayView {
+    fn subscribe(&self) -> mpsc::UnboundedReceiver<Update> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let mut subscription = self.subscription.lock();
         subscription.updates = Some(sender);
@@ -113,24 +75,10 @@ impl GatewayView {
         receiver
     }
 
-    /// Publishes the data plane state of every egress IP. The bridge leaves the status of Egresses
-    /// unchanged until the first call for its term, so that a leader change does not show there.
-    ///
-    /// `floating` has the Pod of each floating IP. Without one, its state proves nothing.
-    pub fn publish(
-        &self,
-        term: u64,
-        realised: BTreeMap<(Name, IpAddr), Realisation>,
-        mut floating: FloatingReports,
-    ) {
-        let mut by_owner = BTreeMap::<Name, OwnerState>::new();
-        for ((owner, address), realisation) in realised {
-            let is_floating = parse_floating_owner(&owner).is_some();
-            let state = by_owner.entry(owner).or_default();
-            state.realised.insert(address, realisation);
-            if is_floating {
-                state.floating.extend(floating.remove_entry(&address));
-            }
+    fn publish(&self, term: u64, statuses: IpStatuses) {
+        let mut by_owner = BTreeMap::<IpOwner, OwnerStatuses>::new();
+        for ((owner, address), status) in statuses {
+            by_owner.entry(owner).or_default().insert(address, status);
         }
 
         self.published.send_modify(|published| {
@@ -140,16 +88,14 @@ impl GatewayView {
         });
     }
 
-    /// Shows on every Egress that a Pod lies outside all exempt ranges, or that none does.
-    pub fn publish_pod_range_warning(&self, text: Option<String>) {
+    fn publish_pod_range_warning(&self, text: Option<String>) {
         self.published.send_if_modified(|_| {
             let mut shown = self.pod_range_warning.lock();
             std::mem::replace(&mut *shown, text) != *shown
         });
     }
 
-    /// Passes a notice to the bridge.
-    pub fn notify(&self, notice: Notice) {
+    fn notify(&self, notice: Notice) {
         match notice {
             Notice::Exclusion(node, why) => {
                 drop(self.subscription.lock().exclusion_reasons.insert(node, why));
@@ -170,6 +116,96 @@ impl GatewayView {
         }
     }
 
+    fn put_sandboxes(&self, node: Name, sandboxes: NodeSandboxes) {
+        let mut subscription = self.subscription.lock();
+        subscription.changed_sandboxes.insert(node.clone());
+        subscription.sandboxes.insert(node, sandboxes);
+        self.subscribed.send_replace(());
+    }
+
+    fn runs_on_host(&self, pod_uid: &str) -> bool {
+        self.subscription.lock().queries.on_host.contains(pod_uid)
+    }
+
+    fn read_is_pod_running<'a>(
+        &'a self,
+        node: &'a str,
+        pod_uid: &'a str,
+    ) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(async move {
+            let reader = self.await_reader().await;
+            let read = reader.read_is_running(node, pod_uid).await;
+            read.inspect_err(|error| {
+                warn!(node, %error, "failed to read the Pod of a stopping agent");
+            })
+            .ok()
+        })
+    }
+
+    fn read_is_shutting_down<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(async move {
+            let reader = self.await_reader().await;
+            let read = reader.read_is_shutting_down(node).await;
+            read.inspect_err(|error| {
+                warn!(node, %error, "failed to read the Node of a stopping agent");
+            })
+            .ok()
+        })
+    }
+
+    fn selected_pods(&self) -> BTreeMap<Name, u32> {
+        self.subscription.lock().queries.selected.clone()
+    }
+
+    fn explain_pod<'a>(
+        &'a self,
+        namespace: &'a str,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Option<PodSelection>, NotListed>> {
+        Box::pin(async move {
+            let explainer = self
+                .subscription
+                .lock()
+                .queries
+                .explainer
+                .clone()
+                .ok_or(NotListed)?;
+            let (reply, answer) = oneshot::channel();
+            let request = ExplainRequest {
+                namespace: namespace.into(),
+                name: name.into(),
+                reply,
+            };
+            // Either channel closes only when the leader session ends.
+            explainer.send(request).await.map_err(|_| NotListed)?;
+            answer.await.map_err(|_| NotListed)
+        })
+    }
+
+    fn speaker(&self, node: &str) -> Option<SpeakerConfig> {
+        self.subscription.lock().speakers.get(node).cloned()
+    }
+
+    fn take_changed_speakers(&self) -> BTreeSet<Name> {
+        std::mem::take(&mut self.subscription.lock().changed_speakers)
+    }
+
+    fn take_unready_networks(&self) -> Option<BTreeSet<Name>> {
+        let mut subscription = self.subscription.lock();
+        (!std::mem::replace(&mut subscription.has_unready_networks, true))
+            .then(|| subscription.unready_networks.clone())
+    }
+
+    fn cni_verdict(&self) -> Option<Result<(), String>> {
+        self.subscription.lock().cni_verdict.clone()
+    }
+
+    fn pod_ranges(&self) -> Option<Vec<IpNet>> {
+        self.subscription.lock().pod_ranges.clone()
+    }
+}
+
+impl GatewayView {
     /// The reason for a Node's last exclusion from a pool.
     pub(crate) fn exclusion_reason(&self, node: &Name) -> Option<String> {
         self.subscription
@@ -186,30 +222,6 @@ impl GatewayView {
         receiver
     }
 
-    /// Whether this leader session's watch shows a hostNetwork Pod with this UID and without a
-    /// `deletionTimestamp`, whatever its phase. It is false if that is not known.
-    pub fn runs_on_host(&self, pod_uid: &str) -> bool {
-        self.subscription.lock().queries.on_host.contains(pod_uid)
-    }
-
-    /// The same for a Pod of this Node, as the API server has it now. It waits for a leader session,
-    /// so the caller must bound it. `None` if the request fails.
-    pub async fn read_is_pod_running(&self, node: &str, pod_uid: &str) -> Option<bool> {
-        let reader = self.await_reader().await;
-        let read = reader.read_is_running(node, pod_uid).await;
-        read.inspect_err(|error| warn!(node, %error, "failed to read the Pod of a stopping agent"))
-            .ok()
-    }
-
-    /// Whether a Node's kubelet reports a graceful shutdown, read in the same way.
-    #[doc(hidden)]
-    pub async fn read_is_shutting_down(&self, node: &str) -> Option<bool> {
-        let reader = self.await_reader().await;
-        let read = reader.read_is_shutting_down(node).await;
-        read.inspect_err(|error| warn!(node, %error, "failed to read the Node of a stopping agent"))
-            .ok()
-    }
-
     async fn await_reader(&self) -> PodReader {
         loop {
             let reader = self.subscription.lock().queries.reader.clone();
@@ -218,54 +230,6 @@ impl GatewayView {
                 None => sleep(SESSION_POLL_INTERVAL).await,
             }
         }
-    }
-
-    /// The number of non-terminated Pods of every Egress. It is empty until this leader has listed
-    /// the Pods.
-    pub fn selected_pods(&self) -> BTreeMap<Name, u32> {
-        self.subscription.lock().queries.selected.clone()
-    }
-
-    /// Explains which Egress selects a Pod. `None` if the Pod is missing, unscheduled or
-    /// terminated.
-    pub async fn explain_pod(
-        &self,
-        namespace: &str,
-        name: &str,
-    ) -> Result<Option<PodSelection>, NotListed> {
-        let explainer = self
-            .subscription
-            .lock()
-            .queries
-            .explainer
-            .clone()
-            .ok_or(NotListed)?;
-        let (reply, answer) = oneshot::channel();
-        let request = ExplainRequest {
-            namespace: namespace.into(),
-            name: name.into(),
-            reply,
-        };
-        // Either channel closes only when the leader session ends.
-        explainer.send(request).await.map_err(|_| NotListed)?;
-        answer.await.map_err(|_| NotListed)
-    }
-
-    /// The configuration of a Node's BGP speaker. `None` until this leader has computed it.
-    pub fn speaker(&self, node: &str) -> Option<SpeakerConfig> {
-        self.subscription.lock().speakers.get(node).cloned()
-    }
-
-    /// The Nodes whose [`speaker`](GatewayView::speaker) has changed since the last call.
-    pub fn take_changed_speakers(&self) -> BTreeSet<Name> {
-        std::mem::take(&mut self.subscription.lock().changed_speakers)
-    }
-
-    /// The Nodes whose CNI says that it is not ready, if they have changed since the last call.
-    pub fn take_unready_networks(&self) -> Option<BTreeSet<Name>> {
-        let mut subscription = self.subscription.lock();
-        (!std::mem::replace(&mut subscription.has_unready_networks, true))
-            .then(|| subscription.unready_networks.clone())
     }
 
     /// Records whether a Node's CNI says that it is not ready, unless the source has ended.
@@ -284,13 +248,7 @@ impl GatewayView {
         subscription.has_unready_networks &= !has_changed;
     }
 
-    /// Whether the CNI lets the gateway see the Pods' traffic, or why it does not. `None` until this
-    /// leader knows.
-    pub fn cni_verdict(&self) -> Option<Result<(), String>> {
-        self.subscription.lock().cni_verdict.clone()
-    }
-
-    /// Records that verdict, unless the source has ended.
+    /// Records whether the CNI bypasses the gateway, unless the source has ended.
     pub(super) fn put_cni_verdict(&self, source: u64, verdict: Result<(), String>) {
         let mut subscription = self.subscription.lock();
         if subscription.source != source || subscription.cni_verdict.as_ref() == Some(&verdict) {
@@ -305,14 +263,7 @@ impl GatewayView {
         subscription.cni_verdict = Some(verdict);
     }
 
-    /// The CNI's ranges from which a new Pod may get its IP, even if they have no Pod yet. `None`
-    /// until they are known.
-    #[doc(hidden)]
-    pub fn pod_ranges(&self) -> Option<Vec<IpNet>> {
-        self.subscription.lock().pod_ranges.clone()
-    }
-
-    /// Records those ranges, unless the source has ended.
+    /// Records the CNI's ranges for new Pods, unless the source has ended.
     pub(super) fn put_pod_ranges(&self, source: u64, ranges: Vec<IpNet>) {
         let mut subscription = self.subscription.lock();
         if subscription.source == source {
@@ -343,17 +294,9 @@ impl GatewayView {
         }
     }
 
-    /// Watches the state that the gateway publishes.
+    /// Watches the verdicts that the gateway publishes.
     pub(super) fn published(&self) -> watch::Receiver<Published> {
         self.published.subscribe()
-    }
-
-    /// Replaces the sandboxes that a Node's agent has reported.
-    pub fn put_sandboxes(&self, node: Name, sandboxes: NodeSandboxes) {
-        let mut subscription = self.subscription.lock();
-        subscription.changed_sandboxes.insert(node.clone());
-        subscription.sandboxes.insert(node, sandboxes);
-        self.subscribed.send_replace(());
     }
 
     /// The sandboxes of the Nodes for which this source has not had the latest.

@@ -26,10 +26,11 @@ pub async fn write_gateway<M: Default>(
         };
 
         let (update, _) = ledger.read(|ledger| {
-            compute_gateway_update(ledger, &live, |egress| gateway.realised(egress))
+            compute_gateway_update(ledger, &live, |egress| gateway.find_egress_statuses(egress))
         });
-        let hosted_since = ledger
-            .read(|ledger| compute_hosted_since(ledger, &live, |egress| gateway.realised(egress)));
+        let hosted_since = ledger.read(|ledger| {
+            compute_hosted_since(ledger, &live, |egress| gateway.find_egress_statuses(egress))
+        });
         let update = update.or_else(|| {
             let present = &as_policy(&live)
                 .filter(|_| hosted_since.is_some_and(|(_, is_new)| is_new))?

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_gateway_core::IpOwner;
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::problem::FieldProblem;
@@ -12,7 +13,6 @@ use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_objects::{Kind, Object, Pod};
 use holdfast_k8s_translate::{floating, pod_is_gone, split_pod_name};
 use holdfast_statemachine::floating::Float;
-use holdfast_statemachine::owner_kind::name_floating_owner;
 use holdfast_statemachine::{Family, Ledger, PoolId, PoolKind, pool_spec};
 use jiff::Timestamp;
 use tokio::task::yield_now;
@@ -108,11 +108,11 @@ impl FloatingWriter {
         progress: &mut Progress,
     ) {
         // A new leader knows nothing until the agents have reported.
-        let owner = name_floating_owner(&key.namespace, &key.name);
+        let owner = IpOwner::from_pod(&key.namespace, &key.name);
         if self
             .gateway
             .as_ref()
-            .is_some_and(|gateway| gateway.realised(&owner).is_none())
+            .is_some_and(|gateway| gateway.find_statuses(&owner).is_none())
         {
             return self
                 .queues
@@ -167,9 +167,9 @@ impl FloatingWriter {
         pod: &Pod,
         addresses: &[IpAddr],
     ) -> FloatingState {
-        let owner = name_floating_owner(&key.namespace, &key.name);
+        let owner = IpOwner::from_pod(&key.namespace, &key.name);
         let gateway = self.gateway.as_ref();
-        let published = gateway.map(|gateway| gateway.find_state(&owner).unwrap_or_default());
+        let published = gateway.map(|gateway| gateway.find_statuses(&owner).unwrap_or_default());
 
         // A tenant can keep its Pod terminating. On a dead Node, Kubernetes does that to every Pod.
         let node = pod.spec.node_name.as_ref();

@@ -2,21 +2,20 @@
 
 use std::net::IpAddr;
 
+use holdfast_gateway_core::{IpState, IpStatus, OwnerStatuses, TrafficFault};
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::Pod;
-use holdfast_k8s_status::{Realised, TrafficFault};
 use holdfast_k8s_translate::floating;
 
 use crate::events::floating::FloatingIpState;
 use crate::events::floating_cause::FloatingCause;
-use crate::gateway::{OwnerState, ReportedCause};
 
 /// A Pod, and what is published under its name.
 pub(super) struct Hosting<'a> {
     pub(super) live: &'a Live,
     pub(super) pod: &'a Pod,
     /// `None` if the gateway is off.
-    pub(super) published: Option<&'a OwnerState>,
+    pub(super) published: Option<&'a OwnerStatuses>,
     pub(super) should_run: bool,
 }
 
@@ -27,8 +26,8 @@ impl Hosting<'_> {
 
         // A server that does not answer the Pod is no fault of its floating IP, so only filters
         // count.
-        let realised = self.published.and_then(|all| all.realised.get(&address));
-        let faults = realised.into_iter().flat_map(|realised| &realised.faults);
+        let status = self.published.and_then(|all| all.get(&address));
+        let faults = status.into_iter().flat_map(|status| &status.faults);
         let filters = faults.filter(|(kind, _)| *kind == TrafficFault::Filtered);
 
         FloatingIpState::new(
@@ -44,35 +43,38 @@ impl Hosting<'_> {
         let node = self.pod.spec.node_name.as_ref();
         let node = node.ok_or(FloatingCause::NotScheduled)?;
 
-        let report = published.floating.get(&address);
-        let report = report.filter(|report| report.pod_uid == self.live.uid);
-        let Some((report, realised)) = report.zip(published.realised.get(&address)) else {
-            return Err(FloatingCause::Unconfirmed(address));
+        let unconfirmed = Err(FloatingCause::Unconfirmed(address));
+        let Some(IpStatus {
+            state,
+            pod: Some(pod),
+            ..
+        }) = published.get(&address)
+        else {
+            return unconfirmed;
         };
-        let is_of_sandbox = report.pod_ip.is_some_and(|ip| pod_ips.contains(&ip));
+        if pod.uid != self.live.uid {
+            return unconfirmed;
+        }
+        if state.host().is_some() && !self.pod.has_sandbox() {
+            return Err(FloatingCause::NoSandbox);
+        }
 
-        let why = match &realised.state {
-            Realised::On(_) | Realised::Impaired(..) if !self.pod.has_sandbox() => {
-                return Err(FloatingCause::NoSandbox);
-            }
-            Realised::On(host) if host == node && is_of_sandbox => return Ok(()),
-            Realised::On(_) | Realised::Unplaced => {
-                return Err(FloatingCause::Unconfirmed(address));
-            }
-            Realised::Pending(why) | Realised::Blocked(why) | Realised::Impaired(_, why) => {
-                why.clone()
-            }
+        let is_of_sandbox = pod.ip.is_some_and(|ip| pod_ips.contains(&ip));
+        let state = match state {
+            IpState::Hosted(host) if host == node && is_of_sandbox => return Ok(()),
+            IpState::Hosted(_) | IpState::Unplaced => return unconfirmed,
+            state => state.clone(),
         };
 
         // A closed gate shows that no earlier leader has had proof either.
         let progress = self.live.read_pod_progress().unwrap_or_default();
         let may_have_worked = is_of_sandbox && (progress.is_gate_open || !progress.has_gate);
-        Err(match report.cause {
-            Some(ReportedCause::NoEvidence) if may_have_worked => {
-                FloatingCause::NoEvidence(address, why)
-            }
-            Some(ReportedCause::NoPodInterface) => FloatingCause::NoPodInterface(address, why),
-            _ => FloatingCause::NotHosted(address, why),
-        })
+        if pod.lacks_evidence && may_have_worked {
+            Err(FloatingCause::NoEvidence { address, state })
+        } else if pod.lacks_interface {
+            Err(FloatingCause::NoPodInterface { address, state })
+        } else {
+            Err(FloatingCause::NotHosted { address, state })
+        }
     }
 }

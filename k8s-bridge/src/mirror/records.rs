@@ -12,7 +12,7 @@ use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate::annotations::RECORD;
 use holdfast_k8s_translate::record::{self, Record, Slot};
 use holdfast_statemachine::command::ObjectId;
-use holdfast_statemachine::owner_kind::POLICY_PREFIX;
+use holdfast_statemachine::owner_kind::name_policy_egress;
 use holdfast_statemachine::row::{EgressItemRow, GrantRow, Holder};
 use holdfast_statemachine::set_aside::SetAside;
 use holdfast_statemachine::store::owner_text;
@@ -97,7 +97,7 @@ fn list_held(ledger: &Ledger, key: &Key, live: &Live) -> Vec<(IpAddr, GrantRow)>
         }
         Some(ObjectId::Egress(name)) => of_egress(&name),
         None => {
-            let first = Name::from(format!("{POLICY_PREFIX}{}", key.name));
+            let first = name_policy_egress(&key.name);
             let names = tables
                 .egresses()
                 .range(first.clone()..)

@@ -2,14 +2,14 @@
 
 use std::net::IpAddr;
 
+use holdfast_gateway_core::OwnerStatuses;
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{
-    IpAddressState, IpPoolStatus, Observed, Realisations, STATUS_MAX, SpecDiff, compare,
-    cut_to_size, egress_status, external_ip_pool_status, ip_pool_status, loses_pods, pool_changed,
-    pool_entries, put_duplicate, realised_status, refuse, steered, warn_of_floating_pods,
-    warn_of_pod_range,
+    IpAddressState, IpPoolStatus, Observed, STATUS_MAX, SpecDiff, compare, cut_to_size,
+    egress_status, external_ip_pool_status, ip_pool_status, loses_pods, pool_changed, pool_entries,
+    put_duplicate, realised_status, refuse, steered, warn_of_floating_pods, warn_of_pod_range,
 };
 use holdfast_statemachine::command::PutPool;
 use holdfast_statemachine::{Action, Name, PoolId, PoolKind};
@@ -61,23 +61,22 @@ pub fn wanted_status(
         Kind::Egress => match gateway {
             None => wanted_egress_status(ledger, key, live, None),
             Some(findings) => {
-                wanted_egress_status(ledger, key, live, Some(&findings.realised(&key.name)?)).map(
-                    |mut wanted| {
-                        if let Some(text) = findings.pod_range_warning() {
-                            warn_of_pod_range(&mut wanted.status, text, now);
-                        }
-                        loses_pods(
-                            &mut wanted.status,
-                            findings.older(&key.name).as_ref(),
-                            &live.status,
-                            now,
-                        );
-                        if findings.is_overridden(&key.name) {
-                            warn_of_floating_pods(&mut wanted.status, now);
-                        }
-                        wanted
-                    },
-                )
+                let statuses = findings.find_egress_statuses(&key.name)?;
+                wanted_egress_status(ledger, key, live, Some(&statuses)).map(|mut wanted| {
+                    if let Some(text) = findings.pod_range_warning() {
+                        warn_of_pod_range(&mut wanted.status, text, now);
+                    }
+                    loses_pods(
+                        &mut wanted.status,
+                        findings.older(&key.name).as_ref(),
+                        &live.status,
+                        now,
+                    );
+                    if findings.is_overridden(&key.name) {
+                        warn_of_floating_pods(&mut wanted.status, now);
+                    }
+                    wanted
+                })
             }
         },
         _ => None,
@@ -244,7 +243,7 @@ fn wanted_egress_status(
     ledger: &TermLedger,
     key: &Key,
     live: &Live,
-    realised: Option<&Realisations>,
+    statuses: Option<&OwnerStatuses>,
 ) -> Option<WantedStatus> {
     let cluster = ledger.cluster();
     let term = ledger.term();
@@ -255,15 +254,15 @@ fn wanted_egress_status(
             .get(&key.name)
             .filter(|row| row.uid == live.uid)?;
         let rest = ledger.tables().egress_rest(&key.name);
-        let status = match realised {
-            Some(realised) => realised_status(ledger, row, realised, cluster, term),
+        let status = match statuses {
+            Some(statuses) => realised_status(ledger, row, statuses, cluster, term),
             None => egress_status(ledger, row, cluster),
         };
         Some((row.clone(), rest, status))
     })?;
     status
         .conditions
-        .extend(steered(&rest, realised.is_some(), row.stamp.at));
+        .extend(steered(&rest, statuses.is_some(), row.stamp.at));
     let is_known = match (&live.object, live.desired_action()) {
         (Ok(Object::Egress(egress)), Some(Action::PutEgress { put, .. })) => {
             put.rest == rest && compare(egress, &row) == SpecDiff::UpToDate

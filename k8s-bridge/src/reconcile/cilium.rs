@@ -172,7 +172,8 @@ impl Reconciler {
         };
         self.ledger.read(|ledger| {
             let blocker =
-                compute_gateway_update(ledger, live, |egress| gateway.realised(egress)).1?;
+                compute_gateway_update(ledger, live, |egress| gateway.find_egress_statuses(egress))
+                    .1?;
             let reason = match &blocker {
                 Blocker::Waiting(_) => ConditionReason::ALLOCATION_ERROR,
                 Blocker::AmbiguousNode(_) | Blocker::OtherFamily { .. } => {

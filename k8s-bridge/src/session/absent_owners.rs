@@ -14,7 +14,7 @@ use holdfast_statemachine::address_user::UserKind;
 use holdfast_statemachine::command::{
     ReleaseReservation, ReservationId, Reserve, ReserveSpec, Retention,
 };
-use holdfast_statemachine::owner_kind::{EgressOwner, POLICY_PREFIX};
+use holdfast_statemachine::owner_kind::{EgressOwner, name_policy_egress};
 use holdfast_statemachine::row::{EgressItemRow, GrantRow, Holder};
 use holdfast_statemachine::set_aside::{ADDRESSES_MAX, RETURN_PERIOD, SetAside, SetAsideReason};
 use holdfast_statemachine::{Action, Ledger, Millis, Name, Source};
@@ -68,7 +68,7 @@ impl AbsentOwners<'_> {
                 {
                     continue;
                 }
-                EgressOwner::CiliumPolicy(policy) => format!("{POLICY_PREFIX}{policy}").into(),
+                EgressOwner::CiliumPolicy(policy) => name_policy_egress(policy),
             };
 
             if row.source == Source::Kubernetes && self.is_absent(&Key::egress(name), &row.uid) {

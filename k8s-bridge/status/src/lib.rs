@@ -50,7 +50,7 @@ pub use pool::{
     external_ip_pool_spec, external_ip_pool_status, ip_pool_spec, ip_pool_status, pool_changed,
     pool_entries,
 };
-pub use realised::{Realisation, Realisations, Realised, TrafficFault, realised_status};
+pub use realised::realised_status;
 pub use reservation::{
     LedgerRevision, ReservationStatus, ReservedBlock, RetainedOrdinals, Times, cut_message,
     reservation_status, shows_reservation,

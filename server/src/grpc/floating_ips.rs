@@ -189,7 +189,7 @@ pub fn count_platform_faults(store: &Store, verdicts: &Verdicts) -> usize {
             .is_some_and(|since| since.elapsed() >= FAULT_AGE_MIN);
 
         // A Pod can choose a network that gives it no interface on its Node.
-        let lacks_interface = matches!(ip.cause, Some(FloatingCause::NoPodInterface(..)));
+        let lacks_interface = matches!(ip.cause, Some(FloatingCause::NoPodInterface { .. }));
         if is_lasting && !lacks_interface {
             failing.insert(*address);
         }
@@ -199,7 +199,8 @@ pub fn count_platform_faults(store: &Store, verdicts: &Verdicts) -> usize {
     };
     let nodes: BTreeSet<Name> = failing.iter().filter_map(find_node).collect();
 
-    // A tenant chooses its Pods' Nodes.
+    // A tenant chooses its Pods' Nodes. The ledger is asked, because without the gateway no verdict
+    // names the obstacle.
     let is_misplaced = |ip: &FloatingIp| {
         matches!(
             ip.obstacle,

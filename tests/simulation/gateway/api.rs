@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use holdfast_bridge::gateway::cilium::compute_gateway_update;
-use holdfast_bridge::gateway::{Cluster, ClusterNode, FloatingReports, Update};
 use holdfast_gateway::engine::NO_WITNESS_LABEL;
+use holdfast_gateway_core::{Cluster, ClusterNode, IpOwner, IpState, IpStatus, IpStatuses, Update};
 use holdfast_k8s_client::{CiliumPolicies, Watchable};
 use holdfast_k8s_selection::PodAddress;
-use holdfast_k8s_status::{Realisation, Realised};
 use holdfast_statemachine::adopt::AdoptItem;
 use holdfast_statemachine::command::{
     DeleteEgress, DeleteNode, EgressItem, Kubelet, PoolOptions, PutEgress, PutNode, PutPool,
@@ -54,8 +53,7 @@ pub struct Api {
     /// For each IP, how often its Egress and its Pods were replaced by others.
     pub generations: [u8; IPS as usize],
     workers: [Workers; IPS as usize],
-    pub status: BTreeMap<(Name, IpAddr), Realisation>,
-    pub floating_reports: FloatingReports,
+    pub status: IpStatuses,
     pub has_changed: bool,
     /// If set, the last IP is that of a Cilium policy with this `spec.egressGateway`, and has no
     /// Pods.
@@ -71,7 +69,6 @@ impl Api {
             generations: Default::default(),
             workers: Default::default(),
             status: BTreeMap::new(),
-            floating_reports: FloatingReports::new(),
             has_changed: true,
             cilium_gateway: None,
             floating: FloatingSet::default(),
@@ -136,7 +133,10 @@ impl Api {
             json!({"metadata": {"name": "policy", "annotations": annotations}, "spec": spec});
         let (_, live) = CiliumPolicies::reduce_for_cache(policy).expect("it is a policy");
         let realised = |egress: &Name| {
-            let own = self.status.iter().filter(|((of, _), _)| of == egress);
+            let own = self
+                .status
+                .iter()
+                .filter(|((of, _), _)| of.egress() == Some(egress));
             Some(
                 own.map(|((_, address), it)| (*address, it.clone()))
                     .collect(),
@@ -146,13 +146,15 @@ impl Api {
         self.shown_host(IPS - 1)
     }
 
+    pub fn find_status(&self, ip: u8) -> Option<&IpStatus> {
+        let owner = IpOwner::from_egress(self.egress_name(ip));
+        self.status.get(&(owner, egress_ip(ip)))
+    }
+
     /// Whether the status says that an IP is on `host`, but of no use to the Pods of `node`.
     pub fn shows_stranded(&self, ip: u8, host: &Name, node: &Name) -> bool {
-        let state = self
-            .status
-            .get(&(self.egress_name(ip), egress_ip(ip)))
-            .map(|it| &it.state);
-        matches!(state, Some(Realised::Impaired(on, why)) if on == host && why.contains(&format!("Node {node} have no way out")))
+        let state = self.find_status(ip).map(|status| &status.state);
+        matches!(state, Some(IpState::Impaired(on, cause)) if on == host && cause.to_string().contains(&format!("Node {node} have no way out")))
     }
 
     /// The Node that the status or the policy shows as an IP's host.
@@ -166,11 +168,8 @@ impl Api {
                 .as_str()
                 .map(Name::from);
         }
-        let state = &self
-            .status
-            .get(&(self.egress_name(ip), egress_ip(ip)))?
-            .state;
-        if let Realised::On(node) = state {
+        let state = &self.find_status(ip)?.state;
+        if let IpState::Hosted(node) = state {
             Some(node.clone())
         } else {
             None

@@ -498,7 +498,6 @@ impl Controller {
                 }
                 Output::Status(status) => {
                     api.status = status;
-                    api.floating_reports = leader.coordinator.list_floating_reports();
                     self.published_term = self.term;
                 }
                 Output::Stream(..) | Output::Notice(_) | Output::Sandboxes(..) => {}

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use holdfast_api::v1;
-use holdfast_k8s_status::Realised;
+use holdfast_gateway_core::{IpOwner, IpState};
 use holdfast_statemachine::Action;
 use holdfast_statemachine::command::{Drain, Rebalance};
-use holdfast_statemachine::owner_kind::name_floating_owner;
 
 use crate::controller::ControllerFault;
 use crate::floating_set::{FloatingPod, FloatingSet, NAMESPACE, floating_ip};
@@ -96,19 +95,20 @@ impl World {
     fn find_wrong_status(&self, ordinal: u8, pod: &FloatingPod) -> Option<String> {
         let machine = &self.machines[pod.node];
         let key = (
-            name_floating_owner(NAMESPACE, &pod.name),
+            IpOwner::from_pod(NAMESPACE, &pod.name),
             floating_ip(ordinal),
         );
         let state = self.api.status.get(&key).map(|shown| &shown.state);
 
         let is_right = match (machine.has_agent(), state) {
-            (true, Some(Realised::On(node))) => *node == machine.name && pod.ip.is_some(),
-            (true, Some(Realised::Impaired(node, _))) => *node == machine.name && pod.ip.is_none(),
-            (false, Some(Realised::Pending(why) | Realised::Blocked(why))) => {
+            (true, Some(IpState::Hosted(node))) => *node == machine.name && pod.ip.is_some(),
+            (true, Some(IpState::Impaired(node, _))) => *node == machine.name && pod.ip.is_none(),
+            (false, Some(IpState::Impaired(_, cause))) => cause.to_string().contains("long lease"),
+            (false, Some(state)) => {
                 let is_passing = machine.passing_ips().contains(&key.1);
-                why.contains(if is_passing { "long lease" } else { "leak" })
+                let words = if is_passing { "long lease" } else { "leak" };
+                state.explain(key.1).contains(words)
             }
-            (false, Some(Realised::Impaired(_, why))) => why.contains("long lease"),
             _ => false,
         };
         (!is_right).then(|| format!("{} on {} has the status {state:?}", pod.name, machine.name))
@@ -275,10 +275,10 @@ fn an_agent_that_maps_no_floating_ips_hosts_none() {
     world.machines[HOST].terminate_agent(true, &mut world.network);
     world.run_for(8_000);
     assert!(!world.machines[HOST].hosts_ip(floating_ip(0)));
-    let key = (name_floating_owner(NAMESPACE, "db-0"), floating_ip(0));
+    let key = (IpOwner::from_pod(NAMESPACE, "db-0"), floating_ip(0));
     let state = &world.api.status[&key].state;
     assert!(
-        matches!(state, Realised::Blocked(why) if why.contains("must be upgraded")),
+        matches!(state, IpState::Blocked(cause) if cause.to_string().contains("must be upgraded")),
         "{state:?}"
     );
 
@@ -298,8 +298,11 @@ fn a_floating_ip_counts_as_hosted_only_once_it_is_mapped() {
     world.add_fault(HOST, NodeFault::StalledDataPlane, 2_000);
     world.api.edit_floating_set().start_sandbox(0);
     world.run_for(1_500);
-    let key = (name_floating_owner(NAMESPACE, "db-0"), floating_ip(0));
-    assert!(matches!(world.api.status[&key].state, Realised::Pending(_)));
+    let key = (IpOwner::from_pod(NAMESPACE, "db-0"), floating_ip(0));
+    assert!(matches!(
+        world.api.status[&key].state,
+        IpState::Waiting(..) | IpState::Configuring(_)
+    ));
 
     world.settle_floating_ips(1_000);
 }

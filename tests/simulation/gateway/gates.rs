@@ -4,9 +4,7 @@
 use std::panic::catch_unwind;
 use std::time::Duration;
 
-use holdfast_bridge::gateway::ReportedCause;
-use holdfast_k8s_status::Realised;
-use holdfast_statemachine::owner_kind::name_floating_owner;
+use holdfast_gateway_core::{IpOwner, IpState, IpStatus};
 use rand::RngExt;
 
 use crate::floating::{HOST, LONGEST_WAIT, NEXT, start_with_pod};
@@ -35,23 +33,27 @@ impl World {
         }
     }
 
+    fn find_status(&self, ordinal: u8) -> Option<&IpStatus> {
+        let owner = IpOwner::from_pod(NAMESPACE, &self.api.floating.pods[&ordinal].name);
+        self.api.status.get(&(owner, floating_ip(ordinal)))
+    }
+
     fn is_proven(&self, ordinal: u8) -> bool {
         let pod = &self.api.floating.pods[&ordinal];
-        let key = (
-            name_floating_owner(NAMESPACE, &pod.name),
-            floating_ip(ordinal),
-        );
-        let state = self.api.status.get(&key).map(|shown| &shown.state);
-        let report = self.api.floating_reports.get(&key.1);
-        let is_of_pod =
-            report.is_some_and(|report| report.pod_uid == pod.uid && report.pod_ip == pod.ip);
-        is_of_pod && state == Some(&Realised::On(self.machines[pod.node].name.clone()))
+        let Some(status) = self.find_status(ordinal) else {
+            return false;
+        };
+
+        let shown = status.pod.as_ref();
+        let is_of_pod = shown.is_some_and(|shown| shown.uid == pod.uid && shown.ip == pod.ip);
+        is_of_pod && status.state == IpState::Hosted(self.machines[pod.node].name.clone())
     }
 
     /// Whether the condition `Hosted` stays true, if it was.
     fn is_shown_as_hosted(&self, ordinal: u8) -> bool {
-        let report = &self.api.floating_reports[&floating_ip(ordinal)];
-        self.is_proven(ordinal) || report.cause == Some(ReportedCause::NoEvidence)
+        let status = self.find_status(ordinal).expect("the IP has a status");
+        let pod = status.pod.as_ref().expect("a floating IP has a Pod");
+        self.is_proven(ordinal) || pod.lacks_evidence
     }
 
     #[track_caller]
@@ -240,9 +242,9 @@ fn a_dead_node_is_called_dead() {
     world.cut_power(HOST, FOREVER);
     world.api.edit_node(HOST).is_out_of_service = true;
 
-    let key = (name_floating_owner(NAMESPACE, "db-0"), floating_ip(0));
+    let key = (IpOwner::from_pod(NAMESPACE, "db-0"), floating_ip(0));
     world.expect_within(6_000, "the status names the remedy", |world| {
-        matches!(&world.api.status[&key].state, Realised::Blocked(why) if why.contains("delete the Pod by force"))
+        matches!(&world.api.status[&key].state, IpState::Blocked(cause) if cause.to_string().contains("delete the Pod by force"))
     });
 }
 

@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use holdfast_k8s_status::Realised;
+use holdfast_gateway_core::IpState;
 
 use crate::controller::ControllerFault;
 use crate::floating::{HOST, LONG_WAIT, LONGEST_WAIT, NEXT, start_with_pod};
@@ -48,9 +48,11 @@ pub fn expect_hosted_for(world: &mut World, millis: u64) {
 #[track_caller]
 pub fn expect_status(world: &mut World, words: &str) {
     world.expect_within(FAILOVER + 2_000, words, |world| {
-let mut states = world.api.status.values().map(|shown| &shown.state);
-states.any(|state| matches!(state, Realised::Pending(why) | Realised::Impaired(_, why) if why.contains(words)))
-});
+        world.api.status.iter().any(|((_, address), status)| {
+            let is_blocked = matches!(status.state, IpState::Blocked(_) | IpState::Failed(..));
+            !is_blocked && status.state.explain(*address).contains(words)
+        })
+    });
 }
 
 /// Replaces the Pod by force, and expects its IP on the next Node within these milliseconds.

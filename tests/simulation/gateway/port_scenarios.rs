@@ -1,6 +1,6 @@
 //! What the safety of UDP tuples costs. The checker of `ports` watches each scenario.
 
-use holdfast_k8s_status::TrafficFault;
+use holdfast_gateway_core::TrafficFault;
 
 use crate::api::egress_ip;
 use crate::controller::ControllerFault;
@@ -27,7 +27,7 @@ impl World {
     }
 
     fn find_waiting_fault(&self) -> Option<String> {
-        let status = &self.api.status[&(self.api.egress_name(0), egress_ip(0))];
+        let status = self.api.find_status(0).expect("the IP has a status");
         let (_, message) = status
             .faults
             .iter()

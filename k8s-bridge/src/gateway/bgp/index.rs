@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use holdfast_gateway_core::{BgpPeer, SpeakerConfig};
 use holdfast_k8s_objects::Node;
 use holdfast_k8s_translate::annotations;
 use holdfast_statemachine::Name;
@@ -10,7 +11,6 @@ use holdfast_statemachine::command::Labels;
 
 use super::passwords::Passwords;
 use super::policy::Policy;
-use crate::gateway::speaker_config::{BgpPeer, SpeakerConfig};
 
 /// The Nodes that one policy selects, counted by the policy that takes precedence on them (which
 /// may be itself).

@@ -5,9 +5,8 @@ use std::net::IpAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_gateway_core::{BgpPeer, Password};
 use kube::api::DynamicObject;
-
-use crate::gateway::speaker_config::{BgpPeer, Password};
 
 /// The Secret's name, as in Antrea. It is in the controller's Namespace.
 pub const SECRET: &str = "antrea-bgp-passwords";
@@ -32,7 +31,7 @@ impl Passwords {
                 .decode(value.as_str()?)
                 .ok()
                 .filter(|it| !it.is_empty())?;
-            Some((parse_secret_key(key)?, Password(bytes.into())))
+            Some((parse_secret_key(key)?, Password::new(bytes.into())))
         });
         Passwords {
             has_secret: secret.is_some(),

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use holdfast_gateway_core::BgpPeer;
 use holdfast_k8s_objects::crds::bgp_policy::{BGP_PORT, KIND, RESTART_SECONDS};
 use holdfast_k8s_objects::problem::{FieldProblem, to_truncated_json};
 use holdfast_k8s_objects::{LabelSelector, ObjectRef};
@@ -13,8 +14,6 @@ use kube::ResourceExt;
 use kube::api::DynamicObject;
 use serde::Deserialize;
 use serde_json::Value;
-
-use crate::gateway::speaker_config::BgpPeer;
 
 /// Stands for a 4-byte ASN in 2-byte fields (RFC 6793), so no speaker may have it.
 const AS_TRANS: u32 = 23_456;

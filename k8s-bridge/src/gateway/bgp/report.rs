@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_gateway_core::BgpConflicts;
 use holdfast_k8s_objects::reasons::{ConditionReason, ConditionType, EventReason};
 use kube::ResourceExt;
 use kube::api::DynamicObject;
@@ -10,7 +11,6 @@ use serde_json::{Value, json};
 use super::index::PolicyIndex;
 use super::passwords::{PASSWORD_MAX, Passwords, format_secret_key};
 use super::policy::Policy;
-use crate::gateway::view::BgpConflicts;
 
 /// The maximum number of items in a message.
 const LISTED_MAX: usize = 10;

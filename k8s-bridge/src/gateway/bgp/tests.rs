@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use holdfast_gateway_core::SpeakerConfig;
 use holdfast_statemachine::Name;
 use kube::ResourceExt;
 use kube::api::DynamicObject;
@@ -13,7 +14,6 @@ use super::index::PolicyIndex;
 use super::passwords::Passwords;
 use super::policy::Policy;
 use super::report::{PolicyReport, SecretState};
-use crate::gateway::SpeakerConfig;
 
 /// A policy for one rack with one peer, created at `minute`. `fields` override its spec.
 fn policy(name: &str, minute: u8, rack: &str, fields: &Value) -> Arc<DynamicObject> {

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use holdfast_gateway_core::{IpCause, IpOwner, IpState, IpStatus, KubernetesView};
 use holdfast_k8s_selection::Overlaps;
-use holdfast_k8s_status::{Realisation, Realised};
 use holdfast_statemachine::session::{Liveness, PutSessions, Session, SessionState};
 use holdfast_statemachine::{Action, Name};
 use serde_json::{Value, json};
 
 use super::fixture::{CLUSTER, Fixture, egress, node, pool};
-use crate::gateway::FloatingReports;
 use crate::ledger::Ledger;
 
 const WEB: &str = "egresses/web";
@@ -24,25 +23,23 @@ fn placed() -> Fixture {
     fixture
 }
 
-fn publish(fixture: &Fixture, term: u64, state: Realised) {
-    let key = ("web".into(), "1.1.1.2".parse().expect("is an address"));
-    fixture.gateway.publish(
-        term,
-        BTreeMap::from([(
-            key,
-            Realisation {
-                since: term * 1_000,
-                state,
-                faults: Vec::new(),
-                withdrawals: Vec::new(),
-            },
-        )]),
-        FloatingReports::new(),
-    );
+fn publish(fixture: &Fixture, term: u64, state: IpState) {
+    let address = "1.1.1.2".parse().expect("is an address");
+    let status = IpStatus {
+        state,
+        since: term * 1_000,
+        pod: None,
+        faults: Vec::new(),
+        withdrawals: Vec::new(),
+    };
+    let key = (IpOwner::Egress("web".into()), address);
+    fixture
+        .gateway
+        .publish(term, BTreeMap::from([(key, status)]));
 }
 
-fn on(node: &str) -> Realised {
-    Realised::On(node.into())
+fn on(node: &str) -> IpState {
+    IpState::Hosted(node.into())
 }
 
 /// The Egress once all tasks are idle. The clock is paused, and advances only then.
@@ -92,20 +89,24 @@ async fn the_status_follows_what_is_published() {
     assert_eq!(at_rest(&fixture).await["status"], Value::Null);
     for (state, expected) in [
         (
-            Realised::Unplaced,
+            IpState::Unplaced,
             "IPAssigned False 1.1.1.2 is not hosted yet: no agent has confirmed it",
         ),
         (on("former"), "former IPAssigned True hosted on Node former"),
         (
-            Realised::Pending("it moves".into()),
-            "IPAssigned False 1.1.1.2 is not hosted yet: it moves",
+            IpState::Waiting("n".into(), IpCause::AwaitsRelease("former".into())),
+            "IPAssigned False 1.1.1.2 is not hosted yet: 1.1.1.2 is assigned to Node n, but Node former may still host it",
         ),
         (
-            Realised::Blocked("a host answers".into()),
+            IpState::Configuring("n".into()),
+            "IPAssigned False 1.1.1.2 is not hosted yet: Node n is configuring 1.1.1.2",
+        ),
+        (
+            IpState::Blocked(IpCause::Fault("a host answers".into())),
             "IPAssigned False 1.1.1.2 is not hosted: a host answers",
         ),
         (
-            Realised::Impaired("n".into(), "the tunnel is down".into()),
+            IpState::Impaired("n".into(), IpCause::Fault("the tunnel is down".into())),
             "n IPAssigned False 1.1.1.2 is on Node n, but traffic is not forwarded: the tunnel is down",
         ),
         (on("n"), "n IPAssigned True hosted on Node n"),
@@ -117,7 +118,7 @@ async fn the_status_follows_what_is_published() {
         liveness: Liveness::Session,
         sessions: Vec::new(),
     })]);
-    publish(&fixture, 1, Realised::Unplaced);
+    publish(&fixture, 1, IpState::Unplaced);
     assert_eq!(
         shown(&fixture).await,
         "IPAssigned False no Node can host 1.1.1.2: 1 NoAgent"
@@ -156,7 +157,7 @@ async fn a_new_leader_writes_only_what_differs() {
     let before = fixture.api.get(WEB);
     let findings = fixture.start_with_gateway(2);
     fixture.show(WEB);
-    publish(&fixture, 1, Realised::Unplaced);
+    publish(&fixture, 1, IpState::Unplaced);
     assert_eq!(
         at_rest(&fixture).await,
         before,
@@ -179,7 +180,7 @@ async fn a_deposed_leader_leaves_the_status_of_a_later_term_alone() {
     let newer = fixture
         .api
         .put(WEB, |web| web["status"]["holdfast"]["term"] = 2.into());
-    publish(&fixture, 1, Realised::Unplaced);
+    publish(&fixture, 1, IpState::Unplaced);
     assert_eq!(at_rest(&fixture).await, newer);
 }
 

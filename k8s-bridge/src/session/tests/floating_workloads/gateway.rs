@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use holdfast_gateway_core::{IpCause, IpOwner, IpState, IpStatus, IpStatuses, TargetPod};
 use holdfast_statemachine::floating::FloatingIp;
-use holdfast_statemachine::owner_kind::name_floating_owner;
 use holdfast_statemachine::{Ledger, Name};
 
 use super::node::{NODE_COUNT, Node, name_node};
 use super::pod::Pod;
-use crate::gateway::{FloatingReport, FloatingReports, Realisation, Realised};
 
 #[derive(Clone, Debug, PartialEq)]
 struct Mapping {
@@ -47,22 +46,8 @@ impl Gateway {
         self.0.retain(|_, mapping| nodes[mapping.node].has_lease());
     }
 
-    /// The Pod of each IP that the ledger places.
-    pub fn list_reports(ledger: &Ledger) -> FloatingReports {
-        let reports = ledger.list_floating_ips().into_iter().map(|ip| {
-            let mut pod_ips = ip.pod.pod_ips.iter().copied();
-            let pod_ip = pod_ips.find(|pod_ip| pod_ip.is_ipv4() == ip.address.is_ipv4());
-            (ip.address, FloatingReport::new(ip.uid.clone(), pod_ip))
-        });
-        reports.collect()
-    }
-
     /// Returns the state of each IP, for the bridge.
-    pub fn follow_ledger(
-        &mut self,
-        ledger: &Ledger,
-        nodes: &[Node],
-    ) -> BTreeMap<(Name, IpAddr), Realisation> {
+    pub fn follow_ledger(&mut self, ledger: &Ledger, nodes: &[Node]) -> IpStatuses {
         let placed = ledger.list_floating_ips();
         self.0.retain(|address, mapping| {
             let is_wanted = placed.iter().any(|ip| {
@@ -73,29 +58,43 @@ impl Gateway {
 
         let mut states = BTreeMap::new();
         for ip in &placed {
-            let owner = name_floating_owner(&ip.pod.namespace, &ip.pod.name);
-            let realisation = Realisation {
-                since: 0,
+            let owner = IpOwner::from_pod(&ip.pod.namespace, &ip.pod.name);
+            let mut pod_ips = ip.pod.pod_ips.iter().copied();
+            let pod = TargetPod {
+                uid: ip.uid.clone(),
+                ip: pod_ips.find(|pod_ip| pod_ip.is_ipv4() == ip.address.is_ipv4()),
+                ..TargetPod::default()
+            };
+            let status = IpStatus {
                 state: self.host_ip(ip, nodes),
+                since: 0,
+                pod: Some(pod),
                 faults: Vec::new(),
                 withdrawals: Vec::new(),
             };
-            states.insert((owner, ip.address), realisation);
+            states.insert((owner, ip.address), status);
         }
         states
     }
 
-    fn host_ip(&mut self, ip: &FloatingIp, nodes: &[Node]) -> Realised {
+    fn host_ip(&mut self, ip: &FloatingIp, nodes: &[Node]) -> IpState {
         if let Some(obstacle) = ip.obstacle {
-            return Realised::Blocked(obstacle.to_string());
+            return IpState::Blocked(IpCause::Obstacle {
+                node: ip.pod.node.clone(),
+                pool: ip.pool.clone(),
+                obstacle,
+            });
         }
 
         let node = (0..NODE_COUNT)
             .find(|node| ip.pod.node == *name_node(*node))
             .unwrap();
         let previous = self.0.get(&ip.address);
-        if previous.is_some_and(|mapping| mapping.uid != *ip.uid) {
-            return Realised::Pending("its previous Node has not released it".to_owned());
+        if let Some(previous) = previous
+            && previous.uid != *ip.uid
+        {
+            let cause = IpCause::AwaitsRelease(name_node(previous.node).into());
+            return IpState::Waiting(ip.pod.node.clone(), cause);
         }
 
         if nodes[node].has_agent() {
@@ -108,9 +107,9 @@ impl Gateway {
             self.0.insert(ip.address, mapping);
         }
         match self.0.get(&ip.address) {
-            Some(mapping) if mapping.is_configured => Realised::On(ip.pod.node.clone()),
-            Some(_) => Realised::Pending("its Node is configuring it".to_owned()),
-            None => Realised::Blocked("its Node has no agent".to_owned()),
+            Some(mapping) if mapping.is_configured => IpState::Hosted(ip.pod.node.clone()),
+            Some(_) => IpState::Configuring(ip.pod.node.clone()),
+            None => IpState::Waiting(ip.pod.node.clone(), IpCause::NoAgent),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_gateway_core::KubernetesView;
 use holdfast_k8s_translate::annotations::FIRST_FLOATING_IPS;
 use holdfast_statemachine::Action;
 use holdfast_statemachine::command::RaiseRules;
@@ -395,8 +396,7 @@ impl World {
         self.gateway.expire_leases(&self.nodes);
         if self.serves_agents() {
             let states = ledger.read(|rows| self.gateway.follow_ledger(rows, &self.nodes));
-            let reports = ledger.read(Gateway::list_reports);
-            self.view.publish(self.term, states, reports);
+            self.view.publish(self.term, states);
         }
     }
 

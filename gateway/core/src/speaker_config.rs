@@ -43,9 +43,14 @@ pub struct BgpPeer {
 
 /// A TCP MD5 key. `Debug` does not show it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Password(pub(super) Arc<[u8]>);
+pub struct Password(Arc<[u8]>);
 
 impl Password {
+    /// Wraps a key.
+    pub fn new(key: Arc<[u8]>) -> Password {
+        Password(key)
+    }
+
     /// The key itself.
     pub fn expose(&self) -> &[u8] {
         &self.0
