@@ -353,23 +353,30 @@ impl FreeSpace {
         if n == 0 {
             return Some(Vec::new());
         }
+
         let layers: Vec<(&Span, Cow<'_, RunSet>)> = self
             .spans
             .iter()
             .map(|span| (span, span.allocatable_for_owner(pass, own)))
             .collect();
-        let roomy = if pass == Pass::Clear && headroom > 0 {
-            find_lowest_block(&layers, u128::from(n) + u128::from(headroom))
-        } else {
-            None
-        };
+
+        // The longer an address has cooled, the less likely its previous holder still uses it.
         let takes_cooling = pass >= Pass::Cooling;
         if takes_cooling && n == 1 {
             return self.pick_longest_cooled(&layers, n);
         }
-        if let Some(first) = roomy.or_else(|| find_lowest_block(&layers, u128::from(n))) {
+
+        // Headroom is optional, so only clear addresses are spent on it.
+        if pass == Pass::Clear
+            && headroom > 0
+            && let Some(first) = find_lowest_block(&layers, u128::from(n) + u128::from(headroom))
+        {
             return Some(vec![Run { first, count: n }]);
         }
+        if let Some(first) = find_lowest_block(&layers, u128::from(n)) {
+            return Some(vec![Run { first, count: n }]);
+        }
+
         match contiguity {
             Contiguity::Required => None,
             Contiguity::Preferred if takes_cooling => self.pick_longest_cooled(&layers, n),
@@ -383,12 +390,12 @@ impl FreeSpace {
         let wanted = usize::try_from(n).ok()?;
         let mut found: BTreeSet<(usize, IpAddr)> = BTreeSet::new();
         for (place, (span, layer)) in layers.iter().enumerate() {
-            let mut warm = RunSet::clone(layer);
+            let mut not_cooling = RunSet::clone(layer);
             for (first, last) in span.cooling.runs() {
-                warm.remove(first, last);
+                not_cooling.remove(first, last);
             }
             let family = span.range.family();
-            let addresses = warm
+            let addresses = not_cooling
                 .runs()
                 .flat_map(|(first, last)| first..=last)
                 .filter_map(|x| family.address(x));
@@ -398,20 +405,22 @@ impl FreeSpace {
                     .map(|address| (place, address)),
             );
         }
+
         let cooled = self.cooling.iter().filter_map(|(_, address)| {
             let place = self.span_index(*address)?;
-            layers[place]
-                .1
-                .contains(number(*address))
-                .then_some((place, *address))
+            let (_, layer) = &layers[place];
+            if !layer.contains(number(*address)) {
+                return None;
+            }
+            Some((place, *address))
         });
         found.extend(cooled.take(wanted - found.len()).collect::<Vec<_>>());
-        (found.len() == wanted).then(|| {
-            found
-                .into_iter()
-                .map(|(_, first)| Run { first, count: 1 })
-                .collect()
-        })
+        if found.len() != wanted {
+            return None;
+        }
+
+        let runs = found.into_iter().map(|(_, first)| Run { first, count: 1 });
+        Some(runs.collect())
     }
 
     /// The position in `spans` of the range in which the address lies.
@@ -420,7 +429,10 @@ impl FreeSpace {
             .by_address
             .partition_point(|&place| self.spans[place as usize].range.first() <= address);
         let place = self.by_address[after.checked_sub(1)?] as usize;
-        self.spans[place].range.contains(address).then_some(place)
+        if !self.spans[place].range.contains(address) {
+            return None;
+        }
+        Some(place)
     }
 
     fn span(&self, address: IpAddr) -> Option<&Span> {
@@ -446,12 +458,14 @@ fn pick_lowest_addresses(layers: &[(&Span, Cow<'_, RunSet>)], n: u32) -> Option<
     if open < u128::from(n) {
         return None;
     }
+
     let runs = layers.iter().flat_map(|(span, layer)| {
         let family = span.range.family();
         layer
             .runs()
             .filter_map(move |(first, last)| Some((family.address(first)?, last - first)))
     });
+
     let mut found = Vec::new();
     let mut missing = n;
     for (first, more) in runs {

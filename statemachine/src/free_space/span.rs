@@ -40,9 +40,9 @@ pub(super) struct Span {
 /// The addresses that `reuse-last` prefers, the best first: R28.8.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Tier {
-    /// Those that are not remembered at all.
+    /// Not remembered at all.
     Unused,
-    /// Those that are not remembered for a static owner.
+    /// Not remembered for a static owner.
     Fresh,
 }
 
@@ -441,7 +441,10 @@ impl Span {
         let mut before = self.tails.range(..x).rev();
         let (last, tail) =
             before.find(|(last, tail)| tail.marked > 0 || !self.free.contains(**last))?;
-        (last + tail.marked >= x).then_some(*last)
+        if last + tail.marked < x {
+            return None;
+        }
+        Some(*last)
     }
 
     pub(super) fn headroom_after(&self, last: u128) -> Option<(u128, u128)> {

@@ -23,9 +23,12 @@ impl Block {
         let is_next = self.pool == holding.pool
             && self.first_ordinal.checked_add(self.count) == Some(holding.ordinal)
             && address::offset(self.range.last(), 1) == Some(holding.address);
-        let range = Range::new(self.range.first(), holding.address).filter(|_| is_next)?;
+        if !is_next {
+            return None;
+        }
+
         Some(Block {
-            range,
+            range: Range::new(self.range.first(), holding.address)?,
             count: self.count + 1,
             ..self.clone()
         })
@@ -44,13 +47,13 @@ pub fn blocks(holdings: &[Holding]) -> Vec<Block> {
             .iter()
             .filter(|holding| !holding.former && Family::of(holding.address) == family)
         {
-            let latest = blocks[of_family..].last_mut();
-            if let Some((latest, extended)) =
-                latest.and_then(|block| block.try_extend(holding).map(|extended| (block, extended)))
+            if let Some(latest) = blocks[of_family..].last_mut()
+                && let Some(extended) = latest.try_extend(holding)
             {
                 *latest = extended;
                 continue;
             }
+
             let range =
                 Range::new(holding.address, holding.address).expect("an address is a range of one");
             blocks.push(Block {
@@ -61,6 +64,7 @@ pub fn blocks(holdings: &[Holding]) -> Vec<Block> {
             });
         }
     }
+
     blocks.sort_by_key(|block| (block.first_ordinal, block.range.family()));
     blocks
 }

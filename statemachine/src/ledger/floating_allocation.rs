@@ -151,14 +151,15 @@ impl Ledger {
         // The bridge decides when the other Pod is released.
         let pod = float.pod.to_pod_ref();
         let identity = float.identity.as_ref();
-        let namesake = self
+        let same_name = self
             .pod_grants(&pod.namespace, &pod.name)
             .into_iter()
             .find_map(|(_, row)| match row.holder {
                 Holder::Pod { pod: other, .. } if other.uid != pod.uid => Some(other),
                 _ => None,
             });
-        if let Some(other) = namesake.or_else(|| self.find_other_pod_with_identity(&pod, identity?))
+        if let Some(other) =
+            same_name.or_else(|| self.find_other_pod_with_identity(&pod, identity?))
         {
             return Err(Rejection::OtherPod { pod: other });
         }

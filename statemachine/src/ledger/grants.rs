@@ -63,16 +63,17 @@ pub(super) fn check_request_limits(pools: &[Name], addresses: &[IpAddr]) -> Resu
             &allowed,
         ));
     }
+
     for family in Family::ALL {
-        let asked: Vec<String> = addresses
+        let requested_ips: Vec<String> = addresses
             .iter()
-            .filter(|a| Family::of(**a) == family)
+            .filter(|address| Family::of(**address) == family)
             .map(IpAddr::to_string)
             .collect();
-        if asked.len() > 1 {
+        if requested_ips.len() > 1 {
             return Err(malformed(
                 "addresses",
-                &asked.join(","),
+                &requested_ips.join(","),
                 "at most one address of each family",
             ));
         }
@@ -106,14 +107,14 @@ impl Ledger {
         check_grant(grant)?;
 
         if let Owner::Pod(pod) = &grant.owner {
-            if let Some(at) = pod
-                .ordinal
-                .as_ref()
-                .filter(|(id, ordinal)| self.is_bindable(source, pod, id, *ordinal))
+            if let Some(binding @ (id, ordinal)) = &pod.ordinal
+                && self.is_bindable(source, pod, id, *ordinal)
             {
-                self.take_over_and_bind(source, pod, at, &grant.pools)?;
+                self.take_over_and_bind(source, pod, binding, &grant.pools)?;
                 return Ok(Outcome::default());
             }
+
+            // A bound Pod has the addresses of its ordinal already: R9.7.
             if let Some((id, ordinal)) = self.find_binding_by_uid(&pod.uid) {
                 return Ok(Outcome {
                     granted: self.grants_used_by_pod(&id, ordinal),
@@ -134,6 +135,7 @@ impl Ledger {
             return self.allocate_for_new_owner(claimant, &pools, &grant.addresses);
         }
 
+        // Only the source that requested a predecessor's addresses knows that it is gone: R9.14.
         let same_uid = uid_and_source(&held[0].1.holder).map(|(uid, _)| uid)
             == uid_and_source(&new).map(|(uid, _)| uid);
         if !same_uid {
@@ -147,7 +149,8 @@ impl Ledger {
         }
 
         if !same_uid && matches!(grant.owner, Owner::Pod(_)) {
-            // This is safe: a rejected grant rolls back the whole command.
+            // A Pod does not inherit from a predecessor (R9.13). A rejected grant rolls back this
+            // release too.
             self.release_all(&held);
             return self.allocate_for_new_owner(claimant, &pools, &grant.addresses);
         }
@@ -190,42 +193,46 @@ impl Ledger {
         &self,
         held: &[(IpAddr, GrantRow)],
         pools: &[PoolId],
-        asked: &[IpAddr],
+        requested_ips: &[IpAddr],
     ) -> Result<(), Rejection> {
         let fits = |(address, row): &(IpAddr, GrantRow)| {
-            let by_name = asked
+            let by_name = requested_ips
                 .iter()
                 .find(|other| Family::of(**other) == Family::of(*address));
             pools.contains(&row.pool)
                 && self.is_in_effective_ranges(&row.pool, *address)
                 && by_name.is_none_or(|other| other == address)
         };
+
         // One that fits is enough for its family: R9.11.
         let fitting: BTreeSet<Family> = held
             .iter()
-            .filter(|one| fits(one))
+            .filter(|grant| fits(grant))
             .map(|(address, _)| Family::of(*address))
             .collect();
-        let wrong = held
+        let reject = |(address, row): &(IpAddr, GrantRow)| Rejection::OwnerHolds {
+            owner: row.holder.clone(),
+            address: *address,
+            pool: row.pool.clone(),
+        };
+        let mismatch = held
             .iter()
             .find(|(address, _)| !fitting.contains(&Family::of(*address)));
-        let missing = pools.iter().any(|pool| {
+        if let Some(mismatch) = mismatch {
+            return Err(reject(mismatch));
+        }
+
+        // A repeated request allocates nothing, so the owner must have every listed family.
+        let lacks_family = pools.iter().any(|pool| {
             let family = self.family_of(pool);
             !held
                 .iter()
                 .any(|(address, _)| Some(Family::of(*address)) == family)
         });
-        match (
-            wrong.or(held.first().filter(|_| missing)),
-            wrong.is_some() || missing,
-        ) {
-            (Some((address, row)), true) => Err(Rejection::OwnerHolds {
-                owner: row.holder.clone(),
-                address: *address,
-                pool: row.pool.clone(),
-            }),
-            _ => Ok(()),
+        if lacks_family && let Some(first) = held.first() {
+            return Err(reject(first));
         }
+        Ok(())
     }
 
     /// The pools with these names. Fails at the first unknown one: R9.6.
@@ -263,7 +270,7 @@ impl Ledger {
         &mut self,
         claimant: Claimant<'_>,
         pools: &[PoolId],
-        asked: &[IpAddr],
+        requested_ips: &[IpAddr],
     ) -> Result<Outcome, Rejection> {
         let new = claimant.holder;
         let owner = OwnerKey::from_holder(new);
@@ -271,20 +278,23 @@ impl Ledger {
         let mut chosen: Vec<(PoolId, IpAddr)> = Vec::new();
         for family in Family::ALL {
             let of_family = self.pools_of_family(pools, family);
-            let requested = asked
+            let requested = requested_ips
                 .iter()
                 .copied()
                 .find(|address| Family::of(*address) == family);
 
-            if requested.is_some() || !of_family.is_empty() {
-                let found = self
-                    .choose_address(claimant, pools, &of_family, requested)
-                    .or_else(|rejection| {
-                        self.find_quarantined_address(claimant, &of_family, requested)
-                            .ok_or(rejection)
-                    });
-                chosen.push(found?);
+            if requested.is_none() && of_family.is_empty() {
+                continue;
             }
+
+            // An address in quarantine is the last resort, also within its Namespace: R29.23.
+            let found = match self.choose_address(claimant, pools, &of_family, requested) {
+                Ok(found) => found,
+                Err(rejection) => self
+                    .find_quarantined_address(claimant, &of_family, requested)
+                    .ok_or(rejection)?,
+            };
+            chosen.push(found);
         }
 
         // The notes describe the pools as they were before the first allocation: R4.20.
@@ -313,32 +323,36 @@ impl Ledger {
         if let Some(returning) = self.find_returning_address(claimant, of_family, requested) {
             return Ok(returning);
         }
+        // A Pod that no agent has reported yet may have any address that seems free.
         if let Some(barred) = self.find_awaiting_pool(of_family) {
             return Err(Rejection::Barred(barred));
         }
         let owner = OwnerKey::from_holder(claimant.holder);
 
         if let Some(address) = requested {
-            let giving = if of_family.is_empty() {
+            // Without a pool of its family, the rejection names all pools: R9.4.
+            let listed = if of_family.is_empty() {
                 pools
             } else {
                 of_family
             };
-            let pool = self.check_requested_address(&owner, giving, address)?;
-            return match claimant
-                .tenant
-                .and_then(|tenant| self.find_tenant_denial(&pool, tenant, 1))
+            let pool = self.check_requested_address(&owner, listed, address)?;
+            if let Some(tenant) = claimant.tenant
+                && let Some(barred) = self.find_tenant_denial(&pool, tenant, 1)
             {
-                Some(barred) => Err(Rejection::Barred(barred)),
-                None => Ok((pool, address)),
-            };
+                return Err(Rejection::Barred(barred));
+            }
+            return Ok((pool, address));
         }
 
+        // A pool that is closed to the Namespace is an error only if no other is open.
         let (open, barred) = match claimant.tenant {
             Some(tenant) => self.partition_pools_by_access(of_family, tenant, 1),
             None => (of_family.to_vec(), Vec::new()),
         };
-        if let Some(first) = barred.into_iter().next().filter(|_| open.is_empty()) {
+        if open.is_empty()
+            && let Some(first) = barred.into_iter().next()
+        {
             return Err(Rejection::Barred(first));
         }
 
@@ -419,35 +433,36 @@ impl Ledger {
             }
         };
         let held = self.owner_grants(&owner);
-        let outside = held.iter().any(|(_, row)| {
+        let has_uid = |row: &GrantRow| {
             uid_and_source(&row.holder).is_some_and(|(uid, _)| *uid == release.uid)
-        });
+        };
+        let has_direct_grants = held.iter().any(|(_, row)| has_uid(row));
 
         if let Some(key) = bound
             && let Some(row) = self.tables().ordinals().get(&key)
             && let Some(pod) = &row.pod
         {
-            let right = pod.pod.uid == release.uid;
-            if right || !outside {
+            if pod.pod.uid == release.uid {
                 check_may_release("Pod", &release.owner, &pod.source, source)?;
-            }
-            if right {
+
                 // Another Pod of this name keeps its addresses: R7.10.
-                let own = |(_, row): &&(IpAddr, GrantRow)| {
-                    uid_and_source(&row.holder).is_some_and(|(uid, _)| *uid == release.uid)
-                };
-                let own: Vec<(IpAddr, GrantRow)> = held.iter().filter(own).cloned().collect();
+                let own = held.iter().filter(|(_, row)| has_uid(row));
+                let own: Vec<(IpAddr, GrantRow)> = own.cloned().collect();
                 for (_, recorded) in own
                     .iter()
                     .filter_map(|(_, row)| uid_and_source(&row.holder))
                 {
                     check_may_release("owner", &release.owner, recorded, source)?;
                 }
+
                 self.unbind_pod(&release.uid);
                 self.release_all(&own);
                 return Ok(Outcome::default());
             }
-            if !outside {
+
+            // A late release for an earlier Pod must not unbind its successor.
+            if !has_direct_grants {
+                check_may_release("Pod", &release.owner, &pod.source, source)?;
                 return Ok(not_held_outcome(
                     Some(pod.pod.uid.clone()),
                     Some(row.stamp.revision),
@@ -463,19 +478,21 @@ impl Ledger {
         };
         check_may_release("owner", &release.owner, recorded, source)?;
 
-        let meant = |(_, row): &&(IpAddr, GrantRow)| {
+        // A late release must not free what another UID has, or what was allocated since: R9.16.
+        let has_revision = |(_, row): &&(IpAddr, GrantRow)| {
             release
                 .revision
-                .is_none_or(|asked| row.stamp.revision == asked)
+                .is_none_or(|revision| row.stamp.revision == revision)
         };
-        let meant: Vec<(IpAddr, GrantRow)> = held.iter().filter(meant).cloned().collect();
-        if !outside || meant.is_empty() {
+        let released: Vec<(IpAddr, GrantRow)> = held.iter().filter(has_revision).cloned().collect();
+        if !has_direct_grants || released.is_empty() {
             return Ok(not_held_outcome(
                 Some(uid.clone()),
                 Some(first.stamp.revision),
             ));
         }
-        self.release_all(&meant);
+
+        self.release_all(&released);
         Ok(Outcome::default())
     }
 

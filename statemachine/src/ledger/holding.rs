@@ -126,12 +126,13 @@ impl Ledger {
             .tables()
             .retired()
             .get(&pool)
-            .filter(|row| row.ranges.iter().any(|r| r.contains(address)));
+            .filter(|row| row.ranges.iter().any(|range| range.contains(address)));
         let is_retired = !is_usable && retired.is_some();
 
         let cool_down = match (&holder, is_usable) {
             // The Egress gets its IP back if its pool is deleted and recreated: R27.14.
             (Holder::Egress { .. }, false) if self.returns_addresses() => RETURN_PERIOD,
+            // Another allocator decides when an observed address is reused: R4.5.
             (Holder::Observed { .. }, _) | (Holder::Egress { .. }, false) => 0,
             (_, true) => self
                 .tables()
@@ -141,9 +142,8 @@ impl Ledger {
             (_, false) => retired.map_or(0, |row| row.cool_down),
         };
 
-        // A Pod may still run with the address, so no deadline may open it to other owners: R19.9.
-        let is_kept = self.may_be_in_use(address);
-        let since = self.now.time;
+        // Servers remember a floating IP's UDP streams, so it must not change its tenant at once.
+        // A strict cool-down takes precedence: R29.22.
         let is_strict = cool_down > 0
             && is_usable
             && self
@@ -152,13 +152,20 @@ impl Ledger {
                 .get(&pool)
                 .is_some_and(|row| row.wanted.strict);
         let is_quarantined = !is_strict && self.needs_quarantine(&holder);
-
         let cool_down = if is_quarantined {
             QUARANTINE_PERIOD
         } else {
             cool_down
         };
-        let until = (cool_down > 0 && !is_kept).then(|| since.saturating_add(cool_down));
+
+        // A Pod may still run with the address, so no deadline may open it to other owners: R19.9.
+        let is_kept = self.may_be_in_use(address);
+        let since = self.now.time;
+        let until = if is_kept || cool_down == 0 {
+            None
+        } else {
+            Some(since.saturating_add(cool_down))
+        };
         let strict = until.is_some() && (is_strict || is_quarantined);
 
         let stamp = self.emit(Event::Released {
@@ -172,6 +179,7 @@ impl Ledger {
             self.stamp_egress(name, stamp);
         }
 
+        // A firewall may still trust the address, and a static owner may be back soon: R28.4.
         let was_confirmed = self.remove::<ConfirmedRow>(&address).is_some();
         if let Some(owner) = self.find_static_owner(address, &holder) {
             self.remember_address(address, owner, was_confirmed);
@@ -184,6 +192,7 @@ impl Ledger {
             self.end_floating_if_unused(&pod.uid);
         }
         self.remove::<IdentityRow>(&address);
+
         if is_kept || until.is_some() {
             let reason = match holder {
                 Holder::Egress { .. } if !is_usable => SetAsideReason::PoolChange,
@@ -253,19 +262,20 @@ impl Ledger {
     /// Ends the cooling of addresses in these ranges that no pool has any more: R4.8, R19.11,
     /// R27.14.
     pub(super) fn clear_cooling_outside_pools(&mut self, ranges: &[Range]) {
+        // An owner gets its address back if the pool is recreated.
         if self.returns_addresses() {
             return;
         }
 
         for range in ranges {
             let cooling = self.tables().cooling().range(range.first()..=range.last());
-            let for_a_time = cooling
+            let timed = cooling
                 .filter(|(_, row)| row.until.is_some())
                 .map(|(address, _)| address);
-            let stray: Vec<IpAddr> = for_a_time
+            let outside: Vec<IpAddr> = timed
                 .filter(|address| !self.spaces().is_in_any_pool(*address))
                 .collect();
-            for address in stray {
+            for address in outside {
                 self.clear_cooling(address);
             }
         }
@@ -293,7 +303,8 @@ impl Ledger {
         let cooling = self.tables().cooling().get(&address);
 
         // Such an address was still its owner's, so the seven days begin only now: R28.4.
-        if let Some(row) = cooling.as_ref().filter(|row| row.strict)
+        if let Some(row) = &cooling
+            && row.strict
             && let Some(SetAsideReason::Retention | SetAsideReason::Restore) =
                 self.tables().reasons().get(&address)
         {

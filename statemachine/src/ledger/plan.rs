@@ -92,6 +92,8 @@ impl Ledger {
         let mut families = self.family_plans(id, holdings, spec, &mut plan);
         plan.restored
             .sort_by_key(|(ordinal, address)| (*ordinal, Family::of(*address)));
+
+        // Allocation is all or nothing, so one unusable pool stops every family: R5.15.
         if let Some(waiting) = self.find_unusable_pools(id, spec) {
             plan.waiting.push(waiting);
             return plan;
@@ -99,10 +101,13 @@ impl Ledger {
 
         let (served, missing) = Self::allocatable_ordinals(spec, &families);
         if let Some(pause) = self.find_pause(id, spec) {
-            let needs = families
+            // A reservation that has all its addresses does not wait for the pause.
+            let needs_address = families
                 .iter()
                 .any(|family| !self.ordinals_needing_address(family, &served).is_empty());
-            plan.waiting.extend(needs.then_some(pause));
+            if needs_address {
+                plan.waiting.push(pause);
+            }
             plan.waiting
                 .extend(Self::find_fixed_address_without_pool(spec, &families));
             plan.waiting.extend(missing);
@@ -121,6 +126,7 @@ impl Ledger {
                 Err(waiting) => plan.waiting.extend(waiting),
             }
         }
+
         // By ordinal (R5.24), so that an entry that stops in between leaves at most one with one
         // family alone.
         plan.allocations
@@ -163,6 +169,7 @@ impl Ledger {
             &mut restored,
         );
         let (served, _) = Self::allocatable_ordinals(spec, &families);
+
         let need = |family: FamilyPlan<'_>| {
             let ordinals = self.ordinals_needing_address(&family, &served);
             let fixed = ordinals
@@ -199,6 +206,7 @@ impl Ledger {
             if pools.is_empty() {
                 continue;
             }
+
             let fixed = fixed_addresses(spec, family);
             let existing = if fixed.is_empty() {
                 self.find_existing_block(holdings, family, &pools)
@@ -214,11 +222,14 @@ impl Ledger {
                 current,
                 existing_block: existing,
             };
+
             for (ordinal, addresses) in holdings.superseded(family) {
                 // After an undo, the next Pod must get what the present one has: R29.19.
-                let pinned = (id.is_floating() && self.pins_floating_ips())
-                    .then(|| self.address_used_by_pod(id, *ordinal, family))
-                    .flatten();
+                let pinned = if id.is_floating() && self.pins_floating_ips() {
+                    self.address_used_by_pod(id, *ordinal, family)
+                } else {
+                    None
+                };
                 let existing = part.current.get(*ordinal);
 
                 let mut candidates = pinned.iter().chain(&existing).chain(addresses).copied();
@@ -263,10 +274,16 @@ impl Ledger {
             else {
                 continue;
             };
+
+            // An ordinal never trades a valid address for an earlier one.
             let existing = part.current.get(*ordinal);
-            let needs = served.contains(ordinal)
+            let needs_address = served.contains(ordinal)
                 && existing.is_none_or(|held| !self.is_valid_for_ordinal(part, *ordinal, held));
-            if let Some(pool) = self.spaces().pool_containing(address).filter(|_| needs)
+            if !needs_address {
+                continue;
+            }
+
+            if let Some(pool) = self.spaces().pool_containing(address)
                 && self.is_valid_for_ordinal(part, *ordinal, address)
             {
                 given.push((*ordinal, pool.clone(), address));
@@ -290,22 +307,35 @@ impl Ledger {
         family: Family,
         pools: &[PoolId],
     ) -> Option<(PoolId, Block)> {
-        let block = holdings
-            .single_block(family)
-            .filter(|_| holdings.superseded(family).is_empty())?;
+        // A superseded address may be restored, which would change the block.
+        let block = holdings.single_block(family)?;
+        if !holdings.superseded(family).is_empty() {
+            return None;
+        }
+
         let pool = &self.tables().grants().get(&block.first)?.pool;
         let range = self.spaces().free_space(pool)?.range_of(block.first)?;
-        (range.contains(block.last) && pools.contains(pool)).then(|| (pool.clone(), block))
+        if !range.contains(block.last) || !pools.contains(pool) {
+            return None;
+        }
+        Some((pool.clone(), block))
     }
 
     /// Whether an address is usable in a listed pool, and is the ordinal's fixed one if it needs
     /// that: R5.10.
     fn is_valid_for_ordinal(&self, part: &FamilyPlan<'_>, ordinal: u32, address: IpAddr) -> bool {
-        let stays = self.pool_of(address).is_some_and(|pool| {
+        let is_usable = self.pool_of(address).is_some_and(|pool| {
             part.pools.contains(&pool) && self.is_in_effective_ranges(&pool, address)
         });
-        let bound_to = !part.fixed.is_empty() && part.spec.wanted().contains(&ordinal);
-        stays && (!bound_to || part.fixed_address_for(ordinal) == Some(address))
+        if !is_usable {
+            return false;
+        }
+
+        // Fixed addresses map only to the desired ordinals.
+        if part.fixed.is_empty() || !part.spec.wanted().contains(&ordinal) {
+            return true;
+        }
+        part.fixed_address_for(ordinal) == Some(address)
     }
 
     /// The wanted ordinals that can get addresses, and the pending reasons of the others: R5.16,
@@ -340,18 +370,22 @@ impl Ledger {
         served: &std::ops::Range<u32>,
     ) -> Vec<u32> {
         if let Some((_, block)) = &part.existing_block {
-            let stands = block.first_ordinal..=block.last_ordinal;
+            let in_block = block.first_ordinal..=block.last_ordinal;
             return served
                 .clone()
-                .filter(|ordinal| !stands.contains(ordinal))
+                .filter(|ordinal| !in_block.contains(ordinal))
                 .collect();
         }
-        let right = |ordinal: &u32| {
+
+        let has_valid_address = |ordinal: &u32| {
             part.current
                 .get(*ordinal)
                 .is_some_and(|address| self.is_valid_for_ordinal(part, *ordinal, address))
         };
-        served.clone().filter(|ordinal| !right(ordinal)).collect()
+        served
+            .clone()
+            .filter(|ordinal| !has_valid_address(ordinal))
+            .collect()
     }
 
     /// The first fixed address of a family of which no pool is named: R5.18.
@@ -359,13 +393,18 @@ impl Ledger {
         spec: &ReserveSpec,
         families: &[FamilyPlan<'_>],
     ) -> Option<Waiting> {
+        // No ordinal would get the address.
+        if spec.replicas == 0 {
+            return None;
+        }
+
         let has_pool = |address: &&IpAddr| {
             families
                 .iter()
                 .any(|part| part.family == Family::of(**address))
         };
         let address = *spec.fixed.iter().find(|address| !has_pool(address))?;
-        (spec.replicas > 0).then(|| Waiting::AddressOutside {
+        Some(Waiting::AddressOutside {
             address,
             pools: Vec::new(),
         })
@@ -394,27 +433,29 @@ impl Ledger {
 
         let count = u32::try_from(needs.len()).unwrap_or(u32::MAX);
         let (mut pools, barred) = self.partition_pools_by_access(&part.pools, tenant, count);
+
+        // Growing the block keeps the reservation contiguous, so it precedes the search: R5.21.
         if let Some(given) = self.extend_existing_block(part, &pools, needs, most) {
             return Ok(given);
         }
-        let right: BTreeMap<u32, IpAddr> = part
+        let valid: BTreeMap<u32, IpAddr> = part
             .current
             .iter_from(0)
             .filter(|(ordinal, address)| self.is_valid_for_ordinal(part, *ordinal, *address))
             .collect();
-        if let Some(given) = self.extend_block_by_scan(id, part.spec, &pools, &right, needs) {
+        if let Some(given) = self.extend_block_by_scan(id, part.spec, &pools, &valid, needs) {
             return Ok(given);
         }
 
         // The search starts in the pool of the highest ordinal, but a wait reports the pools in the
         // listed order: R5.23, R5.26.
         let named = pools.clone();
-        if let Some((_, last)) = right.last_key_value()
-            && let Some(at) = pools
+        if let Some((_, last)) = valid.last_key_value()
+            && let Some(position) = pools
                 .iter()
                 .position(|pool| self.is_in_effective_ranges(pool, *last))
         {
-            let pool = pools.remove(at);
+            let pool = pools.remove(position);
             pools.insert(0, pool);
         }
         let request = AllocationRequest {
@@ -433,11 +474,13 @@ impl Ledger {
                 .collect());
         }
 
-        let no_room = (!named.is_empty()).then(|| self.no_room_reason(part.family, &named, count));
-        Err(no_room
-            .into_iter()
-            .chain(barred.into_iter().map(Waiting::Barred))
-            .collect())
+        // If every pool is closed to the Namespace, room is not what it waits for.
+        let mut waiting = Vec::new();
+        if !named.is_empty() {
+            waiting.push(self.no_room_reason(part.family, &named, count));
+        }
+        waiting.extend(barred.into_iter().map(Waiting::Barred));
+        Err(waiting)
     }
 
     /// Gives each ordinal its fixed address, or returns why one must wait: R5.20, R20.9.
@@ -469,15 +512,18 @@ impl Ledger {
             }
             given.push((*ordinal, pool.clone(), address));
         }
-        let of = |pool: &PoolId| {
+
+        // A quota must have room for all of a pool's addresses together: R20.9.
+        let count_in = |pool: &PoolId| {
             u32::try_from(given.iter().filter(|(_, of, _)| of == pool).count()).unwrap_or(u32::MAX)
         };
-        let asked = part
+        let counts = part
             .pools
             .iter()
-            .map(|pool| (pool, of(pool)))
+            .map(|pool| (pool, count_in(pool)))
             .filter(|(_, count)| *count > 0);
-        let barred = asked.filter_map(|(pool, count)| self.find_tenant_denial(pool, tenant, count));
+        let barred =
+            counts.filter_map(|(pool, count)| self.find_tenant_denial(pool, tenant, count));
         let barred: Vec<Waiting> = barred.map(Waiting::Barred).collect();
         if barred.is_empty() {
             Ok(given)
@@ -495,18 +541,25 @@ impl Ledger {
         needs: &[u32],
         most: usize,
     ) -> Option<Vec<(u32, PoolId, IpAddr)>> {
-        let (pool, block) = part
-            .existing_block
-            .as_ref()
-            .filter(|(pool, _)| open.contains(pool))?;
+        let (pool, block) = part.existing_block.as_ref()?;
+        if !open.contains(pool) {
+            return None;
+        }
+
+        // A gap in the ordinals would end the block.
         let first = *needs.first()?;
         let last = *needs.last()?;
-        let in_step = Some(first) == block.last_ordinal.checked_add(1)
+        let follows_block = Some(first) == block.last_ordinal.checked_add(1)
             && (last - first) as usize + 1 == needs.len();
-        let space = self.spaces().free_space(pool).filter(|_| in_step)?;
+        if !follows_block {
+            return None;
+        }
+
+        let space = self.spaces().free_space(pool)?;
         if !space.is_open_behind(block.last, needs.len() as u128) {
             return None;
         }
+
         let address =
             |(ordinal, n): (&u32, u128)| Some((*ordinal, pool.clone(), offset(block.last, n)?));
         needs.iter().zip(1u128..).take(most).map(address).collect()
@@ -519,23 +572,31 @@ impl Ledger {
         id: &ReservationId,
         spec: &ReserveSpec,
         open: &[PoolId],
-        right: &BTreeMap<u32, IpAddr>,
+        valid: &BTreeMap<u32, IpAddr>,
         needs: &[u32],
     ) -> Option<Vec<(u32, PoolId, IpAddr)>> {
-        let (first, last_ordinal, last) = as_contiguous_block(right)?;
-        let in_step = needs
+        let (first, last_ordinal, last) = as_contiguous_block(valid)?;
+
+        // A gap in the ordinals would end the block.
+        let follows_block = needs
             .iter()
             .zip(1u32..)
             .all(|(ordinal, n)| Some(*ordinal) == last_ordinal.checked_add(n));
-        if !in_step {
+        if !follows_block {
             return None;
         }
+
         let pool = self.pool_of(first)?;
-        let space = self
-            .spaces()
-            .free_space(&pool)
-            .filter(|_| open.contains(&pool))?;
-        let range = space.range_of(first).filter(|range| range.contains(last))?;
+        if !open.contains(&pool) {
+            return None;
+        }
+
+        // A block never spans two ranges: R4.9.
+        let range = self.spaces().free_space(&pool)?.range_of(first)?;
+        if !range.contains(last) {
+            return None;
+        }
+
         let mut given = Vec::new();
         for (ordinal, n) in needs.iter().zip(1u128..) {
             let address = offset(last, n).filter(|address| range.contains(*address))?;
@@ -557,20 +618,24 @@ impl Ledger {
         let Some(space) = self.spaces().free_space_containing(address) else {
             return false;
         };
-        let headroom_of = space.headroom_owner(address);
+
+        if !space.is_free(address) || space.is_leaving(address) {
+            return false;
+        }
+        // Only the search may take what is kept for another owner, as its last resort.
+        if space
+            .headroom_owner(address)
+            .is_some_and(|owner| owner != id)
+        {
+            return false;
+        }
+        if !space.is_cooling(address) || self.is_cooling_for_reservation(id, address) {
+            return true;
+        }
 
         // Another owner's record yields to a block that was meant to grow: R27.20.
-        let overrides_record = || {
-            self.tables().reasons().get(&address) == Some(SetAsideReason::Record)
-                && (spec.headroom > 0 || spec.contiguity == Contiguity::Required)
-        };
-
-        space.is_free(address)
-            && !space.is_leaving(address)
-            && headroom_of.is_none_or(|of| of == id)
-            && (!space.is_cooling(address)
-                || self.is_cooling_for_reservation(id, address)
-                || overrides_record())
+        self.tables().reasons().get(&address) == Some(SetAsideReason::Record)
+            && (spec.headroom > 0 || spec.contiguity == Contiguity::Required)
     }
 
     /// Whether the reservation is the previous holder of a cooling address: R4.4.
@@ -597,6 +662,8 @@ impl Ledger {
             spec,
             &mut restored,
         );
+
+        // No freed address ends these waits.
         let unknown = spec.pools.is_empty() || self.find_unusable_pools(id, spec).is_some();
         let awaits_agents = matches!(self.find_pause(id, spec), Some(Waiting::Barred(_)));
         if unknown
@@ -661,6 +728,7 @@ impl Ledger {
         {
             *counts.entry(pool).or_default() += 1;
         }
+
         let share = |(pool, count): (&PoolId, u128)| {
             let pool = pool.clone();
             let namespace = id.namespace.clone();
@@ -675,6 +743,7 @@ impl Ledger {
                 Condition::Never
             }
         };
+
         let owner = OwnerKey::Reservation(id.clone());
         let address =
             |address: &IpAddr| self.requested_address_condition(&owner, &part.pools, *address);
@@ -711,9 +780,13 @@ impl Ledger {
 fn as_contiguous_block(current: &BTreeMap<u32, IpAddr>) -> Option<(IpAddr, u32, IpAddr)> {
     let (&first_ordinal, &first) = current.first_key_value()?;
     let (&last_ordinal, &last) = current.last_key_value()?;
-    let in_step = current.iter().all(|(ordinal, address)| {
+
+    let has_all_ordinals = current.len() as u64 == u64::from(last_ordinal - first_ordinal) + 1;
+    let is_consecutive = current.iter().all(|(ordinal, address)| {
         Some(*address) == offset(first, u128::from(ordinal - first_ordinal))
     });
-    let whole = current.len() as u64 == u64::from(last_ordinal - first_ordinal) + 1;
-    (in_step && whole).then_some((first, last_ordinal, last))
+    if !has_all_ordinals || !is_consecutive {
+        return None;
+    }
+    Some((first, last_ordinal, last))
 }

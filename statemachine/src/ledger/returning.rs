@@ -131,15 +131,20 @@ impl Ledger {
         ordinals: &[u32],
         pools: &[PoolId],
     ) -> bool {
-        pools.iter().any(|pool| self.reuses_last(pool))
-            && (self
-                .tables()
-                .displaced()
-                .contains_key(&locate_owner(&build_holder(id, 0)).0)
-                || self
-                    .list_candidates_by_ordinal(id, ordinals)
-                    .values()
-                    .any(|candidates| self.has_preference_in(candidates, pools)))
+        // No other order has a direction.
+        if !pools.iter().any(|pool| self.reuses_last(pool)) {
+            return false;
+        }
+
+        // The mark stands for a record that was skipped, because another owner had the address.
+        let (name, _) = locate_owner(&build_holder(id, 0));
+        if self.tables().displaced().contains_key(&name) {
+            return true;
+        }
+
+        self.list_candidates_by_ordinal(id, ordinals)
+            .values()
+            .any(|candidates| self.has_preference_in(candidates, pools))
     }
 
     fn has_preference_in(&self, candidates: &[Candidate], pools: &[PoolId]) -> bool {
@@ -158,20 +163,26 @@ impl Ledger {
         id: &ReservationId,
         spec: &ReserveSpec,
     ) -> bool {
-        if !self.returns_addresses()
-            || self.is_adopting()
-            || self.find_unusable_pools(id, spec).is_some()
-            || !self.may_have_candidates(id)
-        {
+        if !self.returns_addresses() {
+            return true;
+        }
+        // During an adoption any address may be in use, and an unusable pool stops all allocation.
+        if self.is_adopting() || self.find_unusable_pools(id, spec).is_some() {
+            return true;
+        }
+        if !self.may_have_candidates(id) {
             return true;
         }
 
+        // An ordinal with a fixed address may get no other.
         let mut needs = self.list_needed_addresses(id, spec);
         needs.retain(|needed| needed.fixed.is_empty());
 
         let mut due = Vec::new();
         for needed in &needs {
             let mut by_ordinal = self.list_candidates_by_ordinal(id, &needed.ordinals);
+
+            // A required block outranks an address that nobody has promised to its ordinal.
             if spec.contiguity == Contiguity::Required
                 && !self.keeps_contiguity(id, spec, needed, &by_ordinal)
             {
@@ -205,18 +216,17 @@ impl Ledger {
 
     /// Spares most reconciles the list of their needs.
     fn may_have_candidates(&self, id: &ReservationId) -> bool {
-        let is_remembered = || {
-            self.derived()
-                .previous_owners
-                .list_remembered(locate_owner(&build_holder(id, 0)).0, 0..=u32::MAX)
-                .next()
-                .is_some()
-        };
-        !self
-            .holders()
-            .cooling_addresses_of(&OwnerKey::Reservation(id.clone()))
-            .is_empty()
-            || is_remembered()
+        let owner = OwnerKey::Reservation(id.clone());
+        if !self.holders().cooling_addresses_of(&owner).is_empty() {
+            return true;
+        }
+
+        let (name, _) = locate_owner(&build_holder(id, 0));
+        let previous_owners = &self.derived().previous_owners;
+        previous_owners
+            .list_remembered(name, 0..=u32::MAX)
+            .next()
+            .is_some()
     }
 
     /// Whether ordinals that require a block may follow their preferences: R27.21.
@@ -228,10 +238,9 @@ impl Ledger {
         by_ordinal: &ByOrdinal,
     ) -> bool {
         let choose = |ordinal: &u32| {
-            Some(
-                self.choose_for_ordinal(id, spec, *ordinal, needed, by_ordinal.get(ordinal)?)?
-                    .1,
-            )
+            let candidates = by_ordinal.get(ordinal)?;
+            let (_, candidate) = self.choose_for_ordinal(id, spec, *ordinal, needed, candidates)?;
+            Some(candidate)
         };
         let chosen: Vec<Option<&Candidate>> = needed.ordinals.iter().map(choose).collect();
         let Some(Some(first)) = chosen.first() else {
@@ -275,15 +284,24 @@ impl Ledger {
             .spaces()
             .free_space_containing(first.address)
             .and_then(|space| space.range_of(first.address));
-        chosen.is_sorted_by_key(Option::is_none)
-            && chosen.iter().zip(0..).all(|(candidate, position)| {
-                let address = offset(first.address, position)
-                    .filter(|address| range.is_some_and(|range| range.contains(*address)));
-                address.is_some_and(|address| match candidate {
-                    Some(candidate) => candidate.address == address,
-                    None => self.can_grow_into(id, spec, address) && may_take(address),
-                })
-            })
+        let Some(range) = range else {
+            return false;
+        };
+
+        // A block grows only at its end, so the ordinals without a candidate must come last.
+        if !chosen.is_sorted_by_key(Option::is_none) {
+            return false;
+        }
+        chosen.iter().zip(0..).all(|(candidate, position)| {
+            let address = offset(first.address, position);
+            let Some(address) = address.filter(|address| range.contains(*address)) else {
+                return false;
+            };
+            match candidate {
+                Some(candidate) => candidate.address == address,
+                None => self.can_grow_into(id, spec, address) && may_take(address),
+            }
+        })
     }
 
     fn choose_for_ordinal<'a>(
@@ -314,10 +332,14 @@ impl Ledger {
     ) -> Option<(PoolId, &'a Candidate)> {
         let qualified = candidates.iter().filter_map(|candidate| {
             let pool = self.find_pool_containing(pools, candidate.address)?;
-            // A closed address counts against the quota already.
-            let qualifies = candidate.evidence == Evidence::Closed
-                || self.is_available(claimant, pool, candidate);
-            qualifies.then_some((pool, candidate))
+
+            // A closed address counts against the quota already, and nobody else can have it.
+            if candidate.evidence != Evidence::Closed
+                && !self.is_available(claimant, pool, candidate)
+            {
+                return None;
+            }
+            Some((pool, candidate))
         });
 
         let best = qualified.min_by_key(|(_, candidate)| {
@@ -340,14 +362,23 @@ impl Ledger {
             return false;
         };
 
-        let is_taken = space.is_held(address)
-            || (candidate.evidence == Evidence::Remembered && space.is_cooling(address));
-        let is_withheld = space.is_withheld(address)
-            && !self.is_withheld_only_from_others(address, &candidate.owner);
-        let is_open = claimant
+        if space.is_held(address) || space.is_leaving(address) {
+            return false;
+        }
+        // A cool-down for a later holder outranks the memory of an earlier one: R28.7.
+        if candidate.evidence == Evidence::Remembered && space.is_cooling(address) {
+            return false;
+        }
+        // A Service or a sandbox may withhold the address for this very owner: R25.17.
+        if space.is_withheld(address)
+            && !self.is_withheld_only_from_others(address, &candidate.owner)
+        {
+            return false;
+        }
+
+        claimant
             .tenant
-            .is_none_or(|tenant| self.find_tenant_denial(pool, tenant, 1).is_none());
-        is_open && !is_taken && !is_withheld && !space.is_leaving(address)
+            .is_none_or(|tenant| self.find_tenant_denial(pool, tenant, 1).is_none())
     }
 
     fn read_set_aside(&self, address: IpAddr) -> Option<Candidate> {
@@ -384,12 +415,14 @@ impl Ledger {
             .list_remembered(name, ordinals);
         addresses.filter_map(|address| {
             // Under `lowest`, too, a Service must not cost an owner its address.
-            let is_named = || {
-                self.users_naming(address)
-                    .any(|user| user.kind == UserKind::ServiceSpec)
-            };
-            self.pool_with(address)
-                .filter(|pool| self.reuses_last(pool) || is_named())?;
+            let pool = self.pool_with(address)?;
+            let may_return = self.reuses_last(pool)
+                || self
+                    .users_naming(address)
+                    .any(|user| user.kind == UserKind::ServiceSpec);
+            if !may_return {
+                return None;
+            }
 
             let row = self.tables().remembered().get(&address)?;
             Some(Candidate {
@@ -439,17 +472,20 @@ impl Ledger {
         all
     }
 
-    /// Those of a Pod's name or identity, and of the StatefulSet in its name: R27.3, R27.4.
+    /// The addresses of a Pod's name or identity, and of the StatefulSet in its name: R27.3, R27.4.
     fn list_candidates_for_pod(&self, pod: &PodRef, identity: Option<&Name>) -> Vec<Candidate> {
         let in_namespace = |name: Name| ReservationId::from_encoded(pod.namespace.clone(), name);
 
         let name = identity.unwrap_or(&pod.name);
         let mut all = self.list_set_aside_for(&OwnerKey::Pod(pod.namespace.clone(), name.clone()));
         all.extend(self.list_remembered_for(in_namespace(name.clone()), 0..=0));
+
+        // Only a static owner waits for an address that another Pod still has attached.
         if identity.is_none() {
             all.retain(|candidate| self.attachments_of(candidate.address).next().is_none());
         }
 
+        // A Pod can return before its StatefulSet.
         if let Some((set, ordinal)) = pod.name.rsplit_once('-')
             && let Ok(ordinal) = ordinal.parse()
         {

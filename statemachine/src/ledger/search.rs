@@ -48,6 +48,7 @@ impl Ledger {
             _ => request.clone(),
         };
 
+        // Nobody else can get such an address, so it costs the pool nothing.
         let cooled = self.holders().cooling_addresses_of(request.owner);
         if let Some(found) = self.find_own_closed_address(request, &cooled) {
             return Some(found);
@@ -64,6 +65,8 @@ impl Ledger {
             cooled: &cooled,
         };
 
+        // Each pass covers all pools, so that a free address of a later pool is preferred to
+        // another owner's headroom or cool-down in an earlier one.
         for pass in Pass::ALL {
             let headroom = if pass == Pass::Clear {
                 request.headroom
@@ -113,6 +116,7 @@ impl Ledger {
         if request.count != 1 || matches!(request.owner, OwnerKey::Reservation(_)) {
             return None;
         }
+
         // A Pod could not start with an address that another attachment still has: R21.22.
         let is_pod = matches!(request.owner, OwnerKey::Pod(..));
         let is_blocked =
@@ -131,6 +135,7 @@ impl Ledger {
         if let Some(grant) = self.tables().grants().get(&address) {
             return Some(grant.holder);
         }
+
         let row = self
             .tables()
             .cooling()
@@ -140,7 +145,11 @@ impl Ledger {
             OwnerKey::Reservation(id) => self.is_quarantined_for(address, &id.namespace),
             _ => OwnerKey::from_holder(&row.former) == *owner,
         };
-        (!is_own).then_some(row.former)
+        // A closed address stays available to its previous holder.
+        if is_own {
+            return None;
+        }
+        Some(row.former)
     }
 
     /// Notes if an address that is about to be granted is cooling or in another's headroom: R4.17,
@@ -154,6 +163,7 @@ impl Ledger {
         let Some(space) = self.spaces().free_space(pool) else {
             return;
         };
+
         let mut notes = Vec::new();
         if space.is_cooling(address)
             && let Some(row) = self.tables().cooling().get(&address)
