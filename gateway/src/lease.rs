@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use holdfast_api::v1;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::{Session, SessionState};
+use tracing::debug;
 
 pub use self::stops::StopPlan;
 use crate::floating_map::Mappings;
@@ -422,6 +423,7 @@ impl Agent {
     /// Returns whether the heartbeat changes anything.
     pub fn handle_report(
         &mut self,
+        node: &Name,
         report: v1::NodeReport,
         extension: &v1::ReportExtension,
         options: &GatewayOptions,
@@ -453,6 +455,7 @@ impl Agent {
         // The report is read first, because it may be the one that has the release.
         let is_closed = |address: &IpAddr| is_current && is_released(&carried, address);
         if is_release_overdue(&unreleased, is_closed, options.lease, now) {
+            debug!(%node, ips = ?unreleased.keys(), "granting no lease: a release is overdue");
             return false;
         }
 
@@ -470,6 +473,10 @@ impl Agent {
         let lease = self.renew_deadline(length, may_have_longer_lease, now);
         self.record_lease_request(report.lease, last_lease.is_some(), now);
         let wanted = Session { boot, lease, state };
+        let is_new_session = self.desired.as_ref() != Some(&wanted);
+        if is_new_session {
+            debug!(%node, state = wanted.state.name(), lease_ms = lease, ?stop, "the session has changed");
+        }
 
         let own_addresses = report
             .own_addresses
@@ -484,7 +491,7 @@ impl Agent {
             || has_new_stop
             || self.last_heartbeat.is_none()
             || activity == Activity::HeartbeatRequested
-            || self.desired.as_ref() != Some(&wanted)
+            || is_new_session
             || self.own_addresses != own_addresses
             || has_hosting_changed(&self.carried, &carried);
 
@@ -493,7 +500,7 @@ impl Agent {
         self.last_heartbeat = Some(now);
         self.carried = carried;
         self.own_addresses = own_addresses;
-        self.update_long_lease(extension, report.obeyed, now) || has_changed
+        self.update_long_lease(node, extension, report.obeyed, now) || has_changed
     }
 
     /// The IPs that the Node may hold although they are no longer assigned to it, each with the
@@ -585,6 +592,7 @@ impl Agent {
     /// The last step of an accepted report. Returns whether anything has changed.
     fn update_long_lease(
         &mut self,
+        node: &Name,
         extension: &v1::ReportExtension,
         obeyed: u64,
         now: Instant,
@@ -608,8 +616,9 @@ impl Agent {
         } else {
             obeyed >= stream.last_assignment_order && !stream.has_new_assignments
         };
-        if is_enforced {
-            has_changed |= self.long_lease.confirm_release(&self.assignments);
+        if is_enforced && self.long_lease.confirm_release(&self.assignments) {
+            debug!(%node, order = obeyed, "the Node has released IPs from its long lease");
+            has_changed = true;
         }
 
         // A grant that the fence enforces has revoked the restart lease.

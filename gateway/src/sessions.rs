@@ -17,6 +17,7 @@ use holdfast_api::v1;
 use holdfast_gateway_core::IpState;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::{PutSessions, Session, SessionState, name_long_lease};
+use tracing::debug;
 
 use crate::lease::{Agent, Identity, StopPlan};
 use crate::long_lease::ANY_IP;
@@ -71,6 +72,8 @@ impl Sessions {
             .into_iter()
             .map(|(node, session)| (node, Agent::new(Some(session), now + options.election)));
         let agents: BTreeMap<Name, Agent> = agents.collect();
+
+        // A previous leader may have granted a lease until the minimum election timeout from now.
         let renewing = agents
             .values()
             .filter(|agent| !matches!(agent.state(), Some(SessionState::Restarting { .. })));
@@ -109,12 +112,14 @@ impl Sessions {
             .entry(node.clone())
             .or_insert_with(|| Agent::new(None, now));
         let lease = agent.try_admit_stream(
+            node,
             identity,
             self.options.lease,
             is_fresh,
             self.witnesses.has_unconfirmed_set(),
             now,
         );
+
         if lease.is_some() {
             self.witnesses.close_stream(node);
             self.moves.reset_stream(node);
@@ -136,11 +141,14 @@ impl Sessions {
             return true;
         };
 
-        let is_accepted = agent.try_end_earlier_boot(node, report);
-        if !is_accepted {
-            agent.request_heartbeat(self.options.lease, now);
+        if agent.try_end_earlier_boot(node, report) {
+            return true;
         }
-        is_accepted
+
+        // If the earlier boot was idle, its session need not last for the idle intervals.
+        debug!(%node, ips = report.carried.len(), "refusing a new boot: its kernel still has IPs");
+        agent.request_heartbeat(self.options.lease, now);
+        false
     }
 
     pub fn close_stream(&mut self, node: &Name) {
@@ -159,14 +167,15 @@ impl Sessions {
     ) -> Option<v1::NodeOrder> {
         let agent = self.agents.get_mut(node)?;
         let has_more = has_more || self.moves.has_unsent(node);
-        let order = agent.next_order(has_more, self.witnesses.depends_on(node), now);
-        // A witness is polled even while it gets no lease, because its own expiry may depend on its
-        // answer.
-        let mut order = order.or_else(|| {
-            self.witnesses
-                .has_unsent(node, now)
-                .then(|| agent.empty_order())?
-        })?;
+        let is_witness = self.witnesses.depends_on(node);
+        let mut order = match agent.next_order(has_more, is_witness, now) {
+            Some(order) => order,
+            // A witness is polled even while it gets no lease, because its own expiry may depend on
+            // its answer.
+            None if self.witnesses.has_unsent(node, now) => agent.empty_order()?,
+            None => return None,
+        };
+
         if !self.watchlist.contains(node) {
             agent.make_idle_if_unused(&mut order, self.options.lease, now);
         }
@@ -179,8 +188,11 @@ impl Sessions {
             order.hand_overs = self.moves.take_unsent(node, is_assigned);
         }
         self.witnesses.fill_order(node, &mut order, now);
+
         // A shutdown ack comes with a lease, and so needs a heartbeat.
-        order.report_now |= order.witnesses.is_some() && agent.is_stopping();
+        if order.witnesses.is_some() && agent.is_stopping() {
+            order.report_now = true;
+        }
         Some(order)
     }
 
@@ -196,6 +208,7 @@ impl Sessions {
         let Some(agent) = self.agents.get_mut(node) else {
             return false;
         };
+
         let had_unconfirmed_set = self.witnesses.has_unconfirmed_set();
         if let Some(identity) = agent.identity() {
             self.witnesses.handle_report(
@@ -207,17 +220,16 @@ impl Sessions {
             let boot = identity.boot.clone();
             agent.long_lease.follow_boot(&boot, had_unconfirmed_set);
         }
+
         let is_first = agent.last_heartbeat.is_none();
         for hand_over in std::mem::take(&mut report.hand_overs) {
             let Ok(address) = hand_over.address.parse() else {
                 continue;
             };
-            if is_first
-                || agent
-                    .may_hold
-                    .as_ref()
-                    .is_some_and(|held| held.contains(&address))
-            {
+
+            // Only a holder has an IP's connections. Before its first report, a Node may hold any.
+            let held = agent.may_hold.as_ref();
+            if is_first || held.is_some_and(|held| held.contains(&address)) {
                 self.moves.receive(node, address, hand_over, now);
             } else {
                 self.moves.reject(address, &hand_over);
@@ -226,7 +238,8 @@ impl Sessions {
 
         self.is_recovering |= self.witnesses.has_unconfirmed_set();
         let was_awaited = self.moves.record_report(node);
-        let has_changed = agent.handle_report(report, extension, &self.options, stop, now);
+        let has_changed = agent.handle_report(node, report, extension, &self.options, stop, now);
+
         // Once the sets are confirmed, a late report may name an IP that has since moved to another
         // Node.
         if is_first && self.witnesses.has_unconfirmed_set() {
@@ -241,12 +254,13 @@ impl Sessions {
         has_changed || was_awaited || had_unconfirmed_set != self.witnesses.has_unconfirmed_set()
     }
 
-    /// The reason why no IP could fail over now, with the remedy. A new leader first gives the
-    /// witnesses time to report.
+    /// The reason why no IP could fail over now, with the remedy.
     pub fn failover_blocker(&self, now: Instant) -> Option<String> {
-        self.witnesses
-            .failover_blocker(now)
-            .filter(|_| now >= self.previous_grants_end)
+        // A new leader first gives the witnesses time to report.
+        if now < self.previous_grants_end {
+            return None;
+        }
+        self.witnesses.failover_blocker(now)
     }
 
     /// Whether the ledger has active sessions that come from a backup and are not confirmed.
@@ -351,6 +365,7 @@ impl Sessions {
             .chain(self.witnesses.members());
         self.watchlist
             .update(&self.agents, placements.nodes.len(), needed);
+
         for (node, agent) in &mut self.agents {
             if self.watchlist.contains(node) && agent.request_heartbeat(self.options.lease, now) {
                 self.pending_orders.insert(node.clone());

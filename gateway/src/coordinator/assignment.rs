@@ -24,22 +24,26 @@ impl Coordinator {
         self.has_deferred_change = false;
         self.sessions
             .update_watchlist(&self.placements, &states, turn.now);
+
+        // A change of assignments affects only the watched Nodes, so only their orders are due now.
         let watched = self.sessions.watchlist.nodes().cloned();
         for node in watched.unwrap_or_else(|| self.streams.keys().cloned().collect()) {
             self.admit_stream(&node, turn.now);
             self.due.insert(node);
         }
-        // Until every agent has reported or is lost, routes and status stay as the previous leader
-        // left them.
-        if self.sessions.are_holders_known() {
-            self.is_round_due |= !self.states.is_initialized();
-            self.follow_port_hosts(&states, turn.now);
-            self.update_route_sources(&states);
-            self.publish_states(states, turn);
-        } else {
+
+        // A silent Node may still host an IP. So until every agent has reported or is lost, routes
+        // and status stay as the previous leader left them.
+        if !self.sessions.are_holders_known() {
             debug!("keeping the routes and the status until every agent has reported");
             self.states.record_interruptions(&self.placements, &states);
+            return;
         }
+
+        self.is_round_due |= !self.states.is_initialized();
+        self.follow_port_hosts(&states, turn.now);
+        self.update_route_sources(&states);
+        self.publish_states(states, turn);
     }
 
     fn update_route_sources(&mut self, states: &[IpState]) {
@@ -145,7 +149,11 @@ impl Coordinator {
             traffic,
             ..
         } = self;
-        let cluster = self.cluster.as_ref().filter(|_| states.is_initialized())?;
+        let cluster = self.cluster.as_ref()?;
+        if !states.is_initialized() {
+            return None;
+        }
+
         let explainer = Explainer {
             cluster,
             placements,
@@ -213,48 +221,65 @@ impl Coordinator {
         faulty: &HashMap<Option<&str>, BTreeSet<&Name>>,
         now: Instant,
     ) -> Option<IpCause> {
-        let cut_off = |other: &Name| {
-            let fault = match self.health.find_ip_fault(other, item.address) {
-                Some(fault) => fault.clone(),
-                None => self
-                    .health
-                    .find_path_fault(other, item.address, node, now)?,
-            };
-            self.routes
-                .ips_used_on(other)
-                .any(|ip| ip == item.address)
-                .then(|| IpCause::FaultOfPodNode {
-                    node: other.clone(),
-                    fault,
-                })
+        let pool_fault = match &item.pool {
+            Some(pool) if item.is_floating() => {
+                self.health.find_floating_pool_fault(node, pool, now)
+            }
+            Some(pool) => self.health.find_pool_fault(node, pool, now),
+            None => None,
         };
+        if let Some(fault) = pool_fault {
+            return Some(IpCause::Fault(fault));
+        }
+        if let Some(cause) = self.find_bypass(item) {
+            return Some(cause);
+        }
+        if let Some(fault) = self.health.find_ip_fault(node, item.address) {
+            return Some(IpCause::Fault(fault.clone()));
+        }
+        if let Some(cause) = self.find_mapping_fault(item.address, node) {
+            return Some(cause);
+        }
+
+        // The host works, but the Nodes of the IP's Pods may not.
         let mut others = [None, Some(&**node)]
             .into_iter()
             .filter_map(|peer| faulty.get(&peer))
             .flatten()
             .copied()
             .chain(self.health.list_nodes_with_ip_faults());
+        if let Some(cause) =
+            others.find_map(|other| self.find_pod_node_fault(item.address, node, other, now))
+        {
+            return Some(cause);
+        }
 
-        let of_pool = item.pool.as_ref().and_then(|pool| {
-            if item.is_floating() {
-                self.health.find_floating_pool_fault(node, pool, now)
-            } else {
-                self.health.find_pool_fault(node, pool, now)
-            }
-        });
-        let find_ip_fault = || self.health.find_ip_fault(node, item.address).cloned();
-        let find_outage = || {
-            let mut faults = self.traffic.faults_of(item.address);
-            let outage = faults.find(|fault| self.traffic.is_outage(item.address, fault))?;
-            Some(IpCause::Fault(outage.message.clone()))
+        // No agent knows of a fault, so only the traffic can show one.
+        let mut faults = self.traffic.faults_of(item.address);
+        let outage = faults.find(|fault| self.traffic.is_outage(item.address, fault))?;
+        Some(IpCause::Fault(outage.message.clone()))
+    }
+
+    /// Why the Pods on `pod_node` cannot use an IP that `host` has.
+    fn find_pod_node_fault(
+        &self,
+        address: IpAddr,
+        host: &Name,
+        pod_node: &Name,
+        now: Instant,
+    ) -> Option<IpCause> {
+        let fault = match self.health.find_ip_fault(pod_node, address) {
+            Some(fault) => fault.clone(),
+            None => self.health.find_path_fault(pod_node, address, host, now)?,
         };
 
-        of_pool
-            .map(IpCause::Fault)
-            .or_else(|| self.find_bypass(item))
-            .or_else(|| find_ip_fault().map(IpCause::Fault))
-            .or_else(|| self.find_mapping_fault(item.address, node))
-            .or_else(|| others.find_map(cut_off))
-            .or_else(find_outage)
+        // The fault harms the IP only if a Pod there uses it.
+        if !self.routes.ips_used_on(pod_node).any(|ip| ip == address) {
+            return None;
+        }
+        Some(IpCause::FaultOfPodNode {
+            node: pod_node.clone(),
+            fault,
+        })
     }
 }

@@ -8,7 +8,7 @@ use holdfast_api::gateway::parse_first_boot;
 use holdfast_api::v1;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::Session;
-use tracing::info;
+use tracing::{debug, info};
 
 use super::{Agent, Identity, Stream};
 
@@ -43,6 +43,7 @@ impl Agent {
     /// agent's answer as a witness.
     pub fn try_admit_stream(
         &mut self,
+        node: &Name,
         identity: Identity,
         lease: Duration,
         is_fresh: bool,
@@ -57,10 +58,12 @@ impl Agent {
         {
             // Nothing that another machine reports can end this one's lease.
             if !is_reboot(&session.boot, &identity.boot) {
+                debug!(%node, boot = %identity.boot, "refusing a stream: another machine has the session");
                 return None;
             }
             // A boot that still reports has not ended, whatever a clone of its machine claims.
             if self.last_heartbeat.is_some_and(|at| now < at + lease / 3) {
+                debug!(%node, boot = %identity.boot, "refusing a stream: the previous boot still reports");
                 return None;
             }
             needs_reboot_proof = true;
@@ -69,6 +72,7 @@ impl Agent {
         // A stream that has waited for this replica to lead may be from an earlier boot. A running
         // agent opens another.
         if !is_fresh && (needs_reboot_proof || self.has_long_lease_before(&identity.boot)) {
+            debug!(%node, boot = %identity.boot, "closing a stream that is too old to prove a reboot");
             return None;
         }
 
@@ -80,6 +84,7 @@ impl Agent {
             _ => lease,
         };
 
+        debug!(%node, boot = %identity.boot, ?lease, needs_reboot_proof, "admitting a stream");
         self.stream = Some(Stream {
             identity,
             needs_reboot_proof,

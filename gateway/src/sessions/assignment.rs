@@ -107,7 +107,8 @@ impl Sessions {
                 .find(|(_, agent)| agent.may_hold.is_none())
                 .map(|(node, _)| node),
         };
-        let is_in_doubt = self.is_recovering || inputs.long_holders.contains_key(&ANY_IP);
+        let is_restored = self.is_recovering || inputs.long_holders.contains_key(&ANY_IP);
+
         let mut decisions = Decisions::default();
         let states: Vec<_> = placements
             .addresses
@@ -118,7 +119,9 @@ impl Sessions {
         self.advance_moves(placements, &states, &mut decisions, now);
         for (node, agent) in &mut self.agents {
             let assignments = decisions.assignments.remove(node).unwrap_or_default();
-            if is_in_doubt {
+
+            // No silent Node can have these under a long lease that the backup lacks.
+            if is_restored {
                 self.kept_ips
                     .extend(assignments.keys().chain(agent.inherited.keys()));
             }
@@ -168,16 +171,14 @@ impl Sessions {
     /// Only static IPs need this.
     fn list_own_addresses(&self, placements: &Placements) -> Listings<'_> {
         let mut listings = Listings::new();
-        if placements
-            .addresses
-            .iter()
-            .any(|item| matches!(item.place, Place::Static(_)))
-        {
-            for (node, agent) in self.agents.iter().filter(|(_, agent)| agent.may_host_ips()) {
-                agent
-                    .own_addresses
-                    .iter()
-                    .for_each(|address| listings.entry(*address).or_default().push((node, agent)));
+        let mut items = placements.addresses.iter();
+        if !items.any(|item| matches!(item.place, Place::Static(_))) {
+            return listings;
+        }
+
+        for (node, agent) in self.agents.iter().filter(|(_, agent)| agent.may_host_ips()) {
+            for address in &agent.own_addresses {
+                listings.entry(*address).or_default().push((node, agent));
             }
         }
         listings
@@ -281,10 +282,8 @@ impl Sessions {
         };
 
         if agent.last_heartbeat.is_none()
-            && agent
-                .may_hold
-                .iter()
-                .any(|held| held.contains(&item.address))
+            && let Some(held) = &agent.may_hold
+            && held.contains(&item.address)
         {
             // It has been restarting since before this term. `readiness` takes this for no proof.
             debug!(%node, "leaving the IP on a Node whose agent restarts");
@@ -295,12 +294,15 @@ impl Sessions {
             return self.describe_hosting(item.address, node, Some(&realised));
         }
 
-        // Only a new assignment can give an IP a second host, so only that has to wait.
-        let is_in_doubt = agent.find_lapsed_claim(item.address).is_some_and(|claim| {
+        // An epoch without a lease proves nothing if the ledger has gone back. Then only a probe
+        // would find a silent Node that has the IP.
+        let is_claim_unproven = agent.find_lapsed_claim(item.address).is_some_and(|claim| {
             self.witnesses.has_unconfirmed_set()
                 || (!claim.is_probed && inputs.unreported.is_some())
         });
-        if is_in_doubt || !agent.was_assigned(item.address, item.assignment.epoch) {
+
+        // Only a new assignment can give an IP a second host, so only that has to wait.
+        if is_claim_unproven || !agent.was_assigned(item.address, item.assignment.epoch) {
             let other_holder = inputs
                 .holders_of(item.address)
                 .iter()
@@ -327,17 +329,28 @@ impl Sessions {
         item: &Item,
         inputs: &'a Inputs,
     ) -> Option<(&'a Name, &'a v1::Assignment)> {
+        // A floating IP follows its Pod at once, and a static IP has no placement.
+        if item.is_floating() || !matches!(item.place, Place::On(_)) {
+            return None;
+        }
+
         let [holder] = inputs.holders_of(item.address) else {
             return None;
         };
-        let agent = Some(&self.agents[holder]).filter(|agent| agent.may_host_ips())?;
-        let assigned = agent
-            .assignment_of(item.address)
-            .filter(|old| old.egress == item.assignment.egress)?;
+        let agent = &self.agents[holder];
+        if !agent.may_host_ips() {
+            return None;
+        }
 
-        let is_earlier = assigned.epoch != 0 && assigned.epoch != item.assignment.epoch;
-        (is_earlier && !item.is_floating() && matches!(item.place, Place::On(_)))
-            .then_some((holder, assigned))
+        // The holder's SNAT rules must not serve an Egress that has lost the IP.
+        let assigned = agent.assignment_of(item.address)?;
+        if assigned.egress != item.assignment.egress {
+            return None;
+        }
+        if assigned.epoch == 0 || assigned.epoch == item.assignment.epoch {
+            return None;
+        }
+        Some((holder, assigned))
     }
 
     /// Why the next Node could not take the IP if its holder released it now.
@@ -346,10 +359,17 @@ impl Sessions {
             return Some(IpCause::NoNextAgent);
         };
 
+        if let Some(cause) = self.find_assignment_blocker(item, next, None, inputs) {
+            return Some(cause);
+        }
+
+        // The next Node may have failed within its lease, which would leave the IP without a host.
         let has_answered =
             next == holder || (agent.has_stream() && self.moves.has_answer(item.address));
-        self.find_assignment_blocker(item, next, None, inputs)
-            .or_else(|| (!has_answered).then_some(IpCause::MoveUnanswered))
+        if !has_answered {
+            return Some(IpCause::MoveUnanswered);
+        }
+        None
     }
 
     /// Why a Node may not be assigned an IP that it lacks.
@@ -367,6 +387,7 @@ impl Sessions {
         }
 
         // Two Nodes must never answer for one IP, and a Node that has not reported may have any.
+        // But if this machine had the IP in this very epoch, no other has been assigned it since.
         let is_returning = agent.had_placement(item.address, item.assignment.epoch);
         let unreported = if is_returning {
             None
@@ -390,20 +411,23 @@ impl Sessions {
         }
 
         // A restored ledger may lack the session of the Node that holds the IP.
-        let is_in_doubt = self.witnesses.has_unconfirmed_set();
-        is_in_doubt.then(|| IpCause::LeaseBeforeRestore {
-            remedy: self.remedy.clone(),
-        })
+        if self.witnesses.has_unconfirmed_set() {
+            let remedy = self.remedy.clone();
+            return Some(IpCause::LeaseBeforeRestore { remedy });
+        }
+        None
     }
 
     /// Why a Node's last report may be stale.
     fn explain_silence(&self, node: &Name) -> Option<IpCause> {
-        self.overdue
-            .contains(node)
-            .then(|| IpCause::AgentUnresponsive {
-                node: node.clone(),
-                remedy: self.remedy.clone(),
-            })
+        if !self.overdue.contains(node) {
+            return None;
+        }
+
+        Some(IpCause::AgentUnresponsive {
+            node: node.clone(),
+            remedy: self.remedy.clone(),
+        })
     }
 
     /// Derives an assigned IP's state from its Node's report.
@@ -458,11 +482,10 @@ impl Sessions {
         let mut host = None;
         for node in holders {
             let agent = &self.agents[node];
-            let may_keep = agent.may_host_ips() && inputs.placements.pool_selects_node(pool, node);
             let Some(&inherited) = agent.inherited.get(&item.address) else {
                 continue;
             };
-            if !may_keep {
+            if !agent.may_host_ips() || !inputs.placements.pool_selects_node(pool, node) {
                 continue;
             }
 
@@ -539,13 +562,13 @@ impl Sessions {
                 .get(*node)
                 .is_some_and(|host| !host.is_drained)
         });
+        if candidates.is_empty() {
+            let node = first.clone();
+            return Err(IpCause::OnDrainedNode { address, node });
+        }
+
+        // Unless an annotation names the Node, a present host keeps the IP.
         match eligible {
-            _ if candidates.is_empty() => {
-                return Err(IpCause::OnDrainedNode {
-                    address,
-                    node: first.clone(),
-                });
-            }
             StaticHost::Only(named) => candidates.retain(|(node, _)| *node == named),
             StaticHost::Any if !candidates.iter().any(|(_, agent)| hosts(agent)) => {}
             StaticHost::Any | StaticHost::Unknown => candidates.retain(|(_, agent)| hosts(agent)),

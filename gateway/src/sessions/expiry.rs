@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::SessionState;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::Sessions;
 use crate::lease::Agent;
@@ -32,12 +32,16 @@ impl Sessions {
     /// Ends the sessions whose leases have run out. Returns whether anything has changed.
     pub fn expire_sessions(&mut self, placements: &Placements, now: Instant) -> bool {
         self.moves.expire_hand_overs(now);
+
+        // A large cluster's agents are scanned only when one of them can have fallen silent.
         if self.watchlist.nodes().is_some() && now < self.next_expiry_check && !self.is_recovering {
             return false;
         }
 
         self.poll_idle_agents(now);
         self.schedule_next_check(now);
+
+        // An agent is kept while its kernel or the ledger may have anything of it.
         self.agents.retain(|_, agent| {
             agent.has_stream()
                 || !agent.long_lease.is_over()
@@ -55,12 +59,15 @@ impl Sessions {
 
     fn poll_idle_agents(&mut self, now: Instant) {
         let lease = self.options.lease;
-        if self.watchlist.try_begin_roll_call(&self.agents, lease, now) {
-            let agents = self.agents.iter_mut();
-            self.pending_orders
-                .extend(agents.filter_map(|(node, agent)| {
-                    agent.request_heartbeat(lease, now).then(|| node.clone())
-                }));
+        if !self.watchlist.try_begin_roll_call(&self.agents, lease, now) {
+            return;
+        }
+
+        debug!("requesting a heartbeat from every idle agent");
+        for (node, agent) in &mut self.agents {
+            if agent.request_heartbeat(lease, now) {
+                self.pending_orders.insert(node.clone());
+            }
         }
     }
 
@@ -89,18 +96,21 @@ impl Sessions {
         let ends_now = |agent: &Agent| {
             agent.lost_at < now + with_margin(lease) / 2 && now < agent.lost_at + lease
         };
-        let is_mass_failure = are_many(count(&|agent| {
-            (agent.is_active() || has_vanished(agent)) && ends_now(agent)
-        }));
+        let expiring =
+            count(&|agent| (agent.is_active() || has_vanished(agent)) && ends_now(agent));
+        if are_many(expiring) {
+            debug!(expiring, all, "many leases expire together");
+            self.last_mass_failure = now;
+            return true;
+        }
 
-        if is_mass_failure
-            || are_many(count(&|agent| {
-                has_vanished(agent) || agent.is_presumed_idle()
-            }))
-        {
+        // The grace of the vanished agents begins only when most of them have returned.
+        if are_many(count(&|agent| {
+            has_vanished(agent) || agent.is_presumed_idle()
+        })) {
             self.last_mass_failure = now;
         }
-        is_mass_failure
+        false
     }
 
     /// Starts the roll calls for expired leases. Returns whether the sets were confirmed, or a
@@ -119,11 +129,15 @@ impl Sessions {
             self.assume_long_leases(placements, now);
         }
 
+        // Until then, the ledger may place IPs on Nodes whose agents left after the backup.
         let has_recovered = self.is_recovering
             && !self.witnesses.has_unconfirmed_set()
             && !self.agents.values().any(Agent::is_unconfirmed);
-        self.is_recovering &= !has_recovered;
-        self.has_recovered |= has_recovered;
+        if has_recovered {
+            debug!("every session from the backup is confirmed or has ended");
+            self.is_recovering = false;
+            self.has_recovered = true;
+        }
 
         has_confirmed_sets || has_recovered
     }
@@ -153,6 +167,7 @@ impl Sessions {
                 && !self.watchlist.contains(node)
             {
                 // An unwatched Node has no placements, and may only be slow to reach a new leader.
+                debug!(%node, "presuming that an agent is idle: it has not reported to this leader");
                 agent.presume_idle(now);
             } else if is_cleared {
                 // If the fault is in the leader's own network, the agents will return, and no IP
@@ -169,6 +184,7 @@ impl Sessions {
             {
                 // The Node is not Ready, or the others have returned without it, so the fault was
                 // its own.
+                debug!(%node, may_return = may_return(), "ending the session of a vanished agent");
                 agent.desired = None;
             } else {
                 continue;
