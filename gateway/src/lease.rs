@@ -584,8 +584,8 @@ impl Agent {
         if boot == Some(self.long_lease.boot())
             && let Some(may_hold) = &mut self.may_hold
         {
-            let held = self.long_lease.list_held();
-            may_hold.extend(held.filter(|address| carried.contains_key(address)));
+            let reported = carried.keys();
+            may_hold.extend(reported.filter(|address| self.long_lease.holds(**address)));
         }
     }
 

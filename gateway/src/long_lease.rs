@@ -13,8 +13,33 @@ use holdfast_statemachine::session::{Session, SessionState};
 
 use crate::options::{to_millis, with_margin};
 
-/// Stands for the IPs that a restored ledger may lack.
-pub const ANY_IP: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+/// An IP that a kernel may pass under a long lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum HeldIp {
+    /// The IPs that a restored ledger may lack.
+    Any,
+    Known(IpAddr),
+}
+
+impl HeldIp {
+    /// How the ledger's record lists [`HeldIp::Any`]. Both sort first.
+    const RECORDED_ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+
+    fn from_record(address: IpAddr) -> HeldIp {
+        if address == HeldIp::RECORDED_ANY {
+            HeldIp::Any
+        } else {
+            HeldIp::Known(address)
+        }
+    }
+
+    fn to_record(self) -> IpAddr {
+        match self {
+            HeldIp::Any => HeldIp::RECORDED_ANY,
+            HeldIp::Known(address) => address,
+        }
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Expiry {
@@ -30,7 +55,7 @@ pub struct LongLease {
     pub proposed: Option<Session>,
     boot: Name,
     /// The IPs that the kernel of that boot may pass. No other boot may be assigned one.
-    held: BTreeMap<IpAddr, Expiry>,
+    held: BTreeMap<HeldIp, Expiry>,
     /// The end of a restart lease that no grant is known to have revoked.
     restart_end: Option<Instant>,
     /// The IPs that the agent has requested, and those of them that the orders permit.
@@ -58,7 +83,7 @@ impl LongLease {
             proposed: Some(record.clone()),
             boot: record.boot.clone(),
             held: held
-                .map(|address| (*address, Expiry::AfterSession))
+                .map(|address| (HeldIp::from_record(*address), Expiry::AfterSession))
                 .collect(),
             restart_end,
             ..LongLease::default()
@@ -71,12 +96,14 @@ impl LongLease {
             return None;
         }
 
+        // A pool may contain the address that stands for any.
+        let mut holds: Vec<IpAddr> = self.list_held().map(HeldIp::to_record).collect();
+        holds.dedup();
+
         Some(Session {
             boot: self.boot.clone(),
             lease: to_millis(self.length()),
-            state: SessionState::Restarting {
-                holds: self.list_held().collect(),
-            },
+            state: SessionState::Restarting { holds },
         })
     }
 
@@ -103,10 +130,15 @@ impl LongLease {
     }
 
     pub fn holds(&self, address: IpAddr) -> bool {
-        self.held.contains_key(&address)
+        self.held.contains_key(&HeldIp::Known(address))
     }
 
-    pub fn list_held(&self) -> impl Iterator<Item = IpAddr> {
+    /// Whether the kernel may pass IPs of which a restored ledger knows nothing.
+    pub fn may_hold_unknown_ips(&self) -> bool {
+        self.held.contains_key(&HeldIp::Any)
+    }
+
+    pub fn list_held(&self) -> impl Iterator<Item = HeldIp> {
         self.held.keys().copied()
     }
 
@@ -117,7 +149,7 @@ impl LongLease {
     /// Passes to the boot that reports, unless another may still have a timer. A restored ledger
     /// does not know the boot.
     pub fn follow_boot(&mut self, boot: &Name, is_restored: bool) {
-        if self.held.is_empty() || is_restored || self.holds(ANY_IP) {
+        if self.held.is_empty() || is_restored || self.may_hold_unknown_ips() {
             self.boot.clone_from(boot);
         }
     }
@@ -150,10 +182,13 @@ impl LongLease {
     pub fn confirm_release(&mut self, assignments: &BTreeMap<IpAddr, v1::Assignment>) -> bool {
         let before = self.held.len();
 
-        // An IP that waits for its record stays, or each heartbeat would undo the proposal.
-        self.held.retain(|address, _| {
-            self.permitted.contains(address)
-                || (self.requested.contains(address) && is_floating(assignments, *address))
+        self.held.retain(|held, _| match held {
+            HeldIp::Any => false,
+            // An IP that waits for its record stays, or each heartbeat would undo the proposal.
+            HeldIp::Known(address) => {
+                self.permitted.contains(address)
+                    || (self.requested.contains(address) && is_floating(assignments, *address))
+            }
         });
         self.is_confirmed = true;
 
@@ -173,7 +208,8 @@ impl LongLease {
             if self.held.len() >= Session::HOLDS_MAX - 1 && !self.holds(address) {
                 continue;
             }
-            self.held.insert(address, Expiry::AfterSession);
+            self.held
+                .insert(HeldIp::Known(address), Expiry::AfterSession);
 
             // The next leader may find either record, and waits only for the IPs in it.
             let is_covered = [&self.recorded, &self.proposed].into_iter().all(|record| {
@@ -209,17 +245,17 @@ impl LongLease {
         if !self.is_confirmed {
             let end = now + with_margin(LONG_RESTART_LEASE);
             self.restart_end = Some(end);
-            self.held.insert(ANY_IP, Expiry::At(end));
+            self.held.insert(HeldIp::Any, Expiry::At(end));
         }
     }
 
-    /// Forgets the IPs whose timers have ended, and returns them.
+    /// Forgets the IPs whose timers have ended, and returns them as the record lists them.
     pub fn take_expired(&mut self, now: Instant) -> Vec<IpAddr> {
         let expired = self.held.extract_if(
             ..,
             |_, expiry| matches!(expiry, Expiry::At(end) if now >= *end),
         );
-        expired.map(|(address, _)| address).collect()
+        expired.map(|(held, _)| held.to_record()).collect()
     }
 }
 

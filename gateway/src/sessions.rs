@@ -20,7 +20,6 @@ use holdfast_statemachine::session::{PutSessions, Session, SessionState, name_lo
 use tracing::debug;
 
 use crate::lease::{Agent, Identity, StopPlan};
-use crate::long_lease::ANY_IP;
 use crate::metrics::Metrics;
 use crate::moves::Moves;
 use crate::options::{GatewayOptions, with_margin};
@@ -247,7 +246,7 @@ impl Sessions {
         }
 
         // A valid lease shows that no other silent Node has the IP, however late it is reported.
-        if agent.long_lease.holds(ANY_IP) {
+        if agent.long_lease.may_hold_unknown_ips() {
             let leased = agent.carried.iter().filter(|(_, hosted)| hosted.is_leased);
             self.kept_ips.extend(leased.map(|(address, _)| address));
         }

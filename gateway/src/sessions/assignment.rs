@@ -14,7 +14,7 @@ use tracing::{debug, debug_span};
 use super::Sessions;
 use super::long_leases::LongHolders;
 use crate::lease::Agent;
-use crate::long_lease::ANY_IP;
+use crate::long_lease::HeldIp;
 use crate::placements::{Item, Place, Placements, StaticHost};
 
 /// The Nodes that may hold each IP.
@@ -83,7 +83,7 @@ fn check_floating_host<'a>(
             };
             Err(IpState::Impaired(node, cause))
         }
-        Some(agent) if agent.long_lease.holds(ANY_IP) => {
+        Some(agent) if agent.long_lease.may_hold_unknown_ips() => {
             Err(IpState::Waiting(node, IpCause::NoAgentSinceRestore))
         }
         _ => Err(IpState::Waiting(node, IpCause::NoAgent)),
@@ -107,7 +107,7 @@ impl Sessions {
                 .find(|(_, agent)| agent.may_hold.is_none())
                 .map(|(node, _)| node),
         };
-        let is_restored = self.is_recovering || inputs.long_holders.contains_key(&ANY_IP);
+        let is_restored = self.is_recovering || inputs.long_holders.contains_key(&HeldIp::Any);
 
         let mut decisions = Decisions::default();
         let states: Vec<_> = placements

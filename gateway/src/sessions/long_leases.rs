@@ -1,7 +1,6 @@
 //! Keeps an IP from its next Node while another may have it under a long lease.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_gateway_core::IpCause;
@@ -11,11 +10,11 @@ use tracing::info;
 
 use super::Sessions;
 use crate::lease::Agent;
-use crate::long_lease::{ANY_IP, LongLease};
+use crate::long_lease::{HeldIp, LongLease};
 use crate::placements::{Item, Placements};
 
 /// The Nodes that may have each IP under a long lease, although it is not assigned to them.
-pub(super) type LongHolders<'a> = HashMap<IpAddr, Vec<(&'a Name, &'a Agent)>>;
+pub(super) type LongHolders<'a> = HashMap<HeldIp, Vec<(&'a Name, &'a Agent)>>;
 
 impl Sessions {
     /// Takes over the ledger's records at the start of a term.
@@ -72,7 +71,7 @@ impl Sessions {
     /// Whether a later leader would not find all that [`Sessions::assume_long_leases`] has assumed.
     pub fn has_unrecorded_assumption(&self) -> bool {
         let mut leases = self.agents.values().map(|agent| &agent.long_lease);
-        leases.any(|lease| lease.holds(ANY_IP) && !lease.is_recorded())
+        leases.any(|lease| lease.may_hold_unknown_ips() && !lease.is_recorded())
     }
 
     /// Returns whether any has expired.
@@ -91,9 +90,14 @@ impl Sessions {
     pub(super) fn list_long_holders(&self) -> LongHolders<'_> {
         let mut holders = LongHolders::new();
         for (node, agent) in &self.agents {
-            let held = agent.long_lease.list_held();
-            for address in held.filter(|address| agent.assignment_of(*address).is_none()) {
-                holders.entry(address).or_default().push((node, agent));
+            for held in agent.long_lease.list_held() {
+                // An assigned IP is among those that the Node may hold, which block it already.
+                if let HeldIp::Known(address) = held
+                    && agent.assignment_of(address).is_some()
+                {
+                    continue;
+                }
+                holders.entry(held).or_default().push((node, agent));
             }
         }
         holders
@@ -107,12 +111,12 @@ impl Sessions {
         holders: &LongHolders,
     ) -> Option<IpCause> {
         // Another boot under the same name may be another machine.
-        let find_rival = |address: IpAddr| {
-            let mut all = holders.get(&address)?.iter();
+        let find_rival = |held: HeldIp| {
+            let mut all = holders.get(&held)?.iter();
             all.find(|(holder, agent)| *holder != node || !agent.owns_long_lease())
         };
 
-        if let Some((holder, agent)) = find_rival(item.address) {
+        if let Some((holder, agent)) = find_rival(HeldIp::Known(item.address)) {
             let seconds = agent.long_lease.length().as_secs();
             let is_same_node = *holder == node;
             let node = Name::clone(holder);
@@ -123,6 +127,8 @@ impl Sessions {
             });
         }
 
+        // After a restore, a silent Node may have any IP that can have floated, unless another Node
+        // has kept it.
         let may_have_floated = self
             .floating_ranges
             .iter()
@@ -131,7 +137,7 @@ impl Sessions {
             return None;
         }
 
-        let (holder, agent) = find_rival(ANY_IP)?;
+        let (holder, agent) = find_rival(HeldIp::Any)?;
         Some(IpCause::LongLeaseBeforeRestore {
             node: Name::clone(holder),
             seconds: agent.long_lease.length().as_secs(),
