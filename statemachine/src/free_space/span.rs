@@ -160,6 +160,8 @@ impl Span {
         if pass >= Pass::Cooling {
             return Cow::Borrowed(layer);
         }
+
+        // The later passes have all headroom already, including the owner's.
         let own_headroom: Vec<(u128, u128)> = if pass == Pass::Clear {
             let inside = own.tails.iter().filter(|last| self.range.contains(**last));
             inside
@@ -168,6 +170,8 @@ impl Span {
         } else {
             Vec::new()
         };
+
+        // Its own cool-downs never hinder an owner, but another's headroom does in the first pass.
         let cooled: Vec<u128> = own
             .cooled
             .iter()
@@ -184,6 +188,7 @@ impl Span {
         if own_headroom.is_empty() && cooled.is_empty() {
             return Cow::Borrowed(layer);
         }
+
         let mut whole = layer.clone();
         for (first, last) in own_headroom {
             insert_intersection(&mut whole, self.non_cooling(), first, last);
