@@ -13,7 +13,7 @@ use holdfast_statemachine::command::{
 };
 use holdfast_statemachine::row::AllocationOrder;
 use holdfast_statemachine::set_aside::RETURN_PERIOD;
-use holdfast_statemachine::{Action, Command, Entry, Ledger, PoolId, PoolKind, Source, rules};
+use holdfast_statemachine::{Action, Command, Entry, Ledger, PoolId, PoolKind, Row, Source, rules};
 
 const REMEMBERED: u32 = 100_000;
 const REPLICAS: u32 = 4;
@@ -111,8 +111,14 @@ fn build_ledger() -> Ledger {
         );
     }
 
-    assert_eq!(ledger.tables().remembered().len(), REMEMBERED as usize);
+    assert_eq!(count_remembered(&ledger), REMEMBERED as usize);
     ledger
+}
+
+fn count_remembered(ledger: &Ledger) -> usize {
+    let rows = ledger.tables().rows();
+    rows.filter(|(_, row)| matches!(row, Row::Remembered(_)))
+        .count()
 }
 
 fn main() {
@@ -127,7 +133,7 @@ fn main() {
         ledgers[1].apply(&week_later);
     }
     ledgers[1] = Ledger::from_rows(ledgers[1].tables().rows()).expect("the rows of a ledger");
-    assert!(ledgers[1].tables().remembered().is_empty());
+    assert_eq!(count_remembered(&ledgers[1]), 0);
 
     let mut number = REMEMBERED;
     for (replicas, headroom) in [(1, 0), (3, 5), (64, 0)] {

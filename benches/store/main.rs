@@ -461,7 +461,7 @@ fn large(dir: &Path) -> Granting {
     assert_eq!(
         granting
             .store
-            .read(|ledger| ledger.tables().cooling().len() as u64),
+            .read(|ledger| ledger.list_set_aside(..).count() as u64),
         COOLING
     );
     granting

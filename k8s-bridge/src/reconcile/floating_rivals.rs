@@ -212,8 +212,8 @@ fn list_set_aside(ledger: &Ledger, request: &Float) -> Vec<IpAddr> {
     };
     pools
         .flat_map(|pool| &pool.ranges)
-        .flat_map(|range| tables.cooling().range(range.first()..=range.last()))
-        .filter(|(_, row)| is_of_namespace(&row.former))
+        .flat_map(|range| ledger.list_set_aside(range.first()..=range.last()))
+        .filter(|(_, set_aside)| is_of_namespace(&set_aside.owner))
         .map(|(address, _)| address)
         .collect()
 }

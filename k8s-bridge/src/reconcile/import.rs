@@ -9,6 +9,7 @@ use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate::{self as translate, Accepted, annotations};
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, AdoptedBy};
 use holdfast_statemachine::command::{Grant, Owner, PodOwner};
+use holdfast_statemachine::ledger::{IpState, SetAsideIp, Strength};
 use holdfast_statemachine::row::{Holder, PodRef};
 use holdfast_statemachine::set_aside::SetAside;
 use holdfast_statemachine::{
@@ -79,12 +80,16 @@ fn find_waiting_ordinal(
 /// Whether an address is set aside for a Pod's ordinal, which gets it once its other pools exist.
 /// An ordinal takes over a Pod's own addresses only when that Pod is bound, and not afterwards.
 fn is_kept_for_ordinal(ledger: &Ledger, address: IpAddr, pod_uid: &Name) -> bool {
-    let tables = ledger.tables();
-    let kept = tables.cooling().get(&address).filter(|row| row.strict);
-    let Some(Holder::Ordinal { id, .. }) = kept.as_ref().map(|row| &row.former) else {
+    let IpState::SetAside(SetAsideIp {
+        owner: Holder::Ordinal { id, .. },
+        strength: Strength::Strict { .. },
+        ..
+    }) = &ledger.ip_state(address)
+    else {
         return false;
     };
 
+    let tables = ledger.tables();
     let is_missing = |name: &Name| {
         !tables.pools().contains_key(&PoolId {
             kind: PoolKind::IpPool,
@@ -184,10 +189,14 @@ impl Reconciler {
                 let is_standalone = tables
                     .adoption()
                     .is_some_and(|row| row.mode == Mode::Standalone);
-                // A restored Pod still has the annotation of its former sandbox.
-                let is_free = !tables.grants().contains_key(&shown.address)
-                    && !is_kept_for_ordinal(ledger, shown.address, &live.uid)
-                    && (pod.has_sandbox() || !tables.cooling().contains_key(&shown.address));
+                let is_free = match ledger.ip_state(shown.address) {
+                    IpState::Free | IpState::Remembered { .. } => true,
+                    // A restored Pod still has the annotation of its former sandbox.
+                    IpState::SetAside(_) => {
+                        pod.has_sandbox() && !is_kept_for_ordinal(ledger, shown.address, &live.uid)
+                    }
+                    IpState::Held { .. } => false,
+                };
                 let may = is_standalone && is_free;
                 ledger
                     .pool_with(shown.address)

@@ -9,7 +9,7 @@ use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate::annotations::RECORD;
 use holdfast_k8s_translate::record::{self, Slot};
 use holdfast_statemachine::command::{Labels, ObjectId};
-use holdfast_statemachine::ledger::RecordVerdict;
+use holdfast_statemachine::ledger::{RecordVerdict, Strength};
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::set_aside::{ADDRESSES_MAX, SetAside, SetAsideReason};
 use holdfast_statemachine::{Action, Family, Ledger, Name, PoolId, PoolKind};
@@ -25,14 +25,13 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
 /// The preferences of a record that the ledger still needs: those of empty slots on which it would
 /// act.
 pub fn filter_preferences(ledger: &Ledger, mut preferences: Vec<SetAside>) -> Vec<SetAside> {
-    let tables = ledger.tables();
     preferences.retain_mut(|item| {
         // The Pod of an ordinal may have come and gone before its StatefulSet.
         if let Holder::Ordinal { id, ordinal, .. } = &item.owner {
-            let cooling = tables.cooling().get(&item.address);
-            let former = cooling
-                .filter(|row| row.until.is_some())
-                .map(|row| row.former);
+            let set_aside = ledger.ip_state(item.address).into_set_aside();
+            let former = set_aside
+                .filter(|set_aside| set_aside.strength != Strength::WhileInUse)
+                .map(|set_aside| set_aside.owner);
             item.from = former.filter(|former| match former {
                 Holder::Pod { pod, .. } => {
                     pod.namespace == id.namespace && pod.name == id.pod_name(*ordinal)

@@ -75,8 +75,8 @@ impl Reconciler {
             .read(|ledger| ledger.list_recorded(namespace).collect());
         let stale: Vec<_> = recorded
             .into_iter()
-            .filter(|(address, row)| {
-                find_pool(pools, *address).map_or_else(|| is_orphaned(&row.former), is_closed)
+            .filter(|(address, set_aside)| {
+                find_pool(pools, *address).map_or_else(|| is_orphaned(&set_aside.owner), is_closed)
             })
             .map(|(address, _)| address)
             .collect();

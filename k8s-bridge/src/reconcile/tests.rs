@@ -245,7 +245,9 @@ fn on_node(ordinal: u32, uid: &str, phase: &str) -> Value {
 /// The Nodes of the Pods that may still run, as far as the ledger knows.
 fn lost_on(fixture: &Fixture) -> Vec<Option<String>> {
     fixture.ledger.read(|ledger| {
-        let pods = ledger.tables().lost().values().flat_map(|row| &row.pods);
+        let pods = ledger
+            .list_ips_of_lost_pods()
+            .flat_map(|address| ledger.lost_pods(address));
         pods.map(|pod| pod.node.as_ref().map(ToString::to_string))
             .collect()
     })

@@ -18,6 +18,7 @@ use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_statemachine::adopt::{Adopt, AdoptItem, Conflict, Mode};
 use holdfast_statemachine::command::Undrain;
+use holdfast_statemachine::ledger::IpState;
 use holdfast_statemachine::outcome::Note;
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{Action, Name, PoolId, Source};
@@ -212,7 +213,7 @@ impl Adoption {
             in_use.retain(|item| {
                 claimed_addresses(item)
                     .iter()
-                    .all(|(_, it)| ledger.tables().cooling().contains_key(it))
+                    .all(|(_, address)| matches!(ledger.ip_state(*address), IpState::SetAside(_)))
             });
         });
         if in_use.is_empty() {

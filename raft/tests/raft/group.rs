@@ -362,7 +362,7 @@ async fn expired_deadlines_are_applied_without_a_proposal() {
         .expect("the read is confirmed");
     let mut revision = node.subscribe();
     let cooled = async {
-        while node.read(|ledger| !ledger.tables().cooling().is_empty()) {
+        while node.read(|ledger| ledger.list_set_aside(..).next().is_some()) {
             revision.changed().await.expect("the replica is running");
         }
     };

@@ -6,11 +6,11 @@ use holdfast_api::v1;
 use holdfast_k8s_translate::duration;
 use holdfast_statemachine::command::{PutPool, RangeSpec, ReservationId};
 use holdfast_statemachine::floating::FloatingIp;
+use holdfast_statemachine::ledger::{IpState, SetAsideIp, Strength};
 use holdfast_statemachine::outcome::Ineligible;
-use holdfast_statemachine::row::{
-    CoolingRow, GrantRow, Holder, IdentityRow, LostPod, SetAsideReason,
-};
+use holdfast_statemachine::row::{GrantRow, Holder, LostPod};
 use holdfast_statemachine::session::Liveness;
+use holdfast_statemachine::set_aside::PodIdentity;
 use holdfast_statemachine::{Ledger, Mode, Name, PoolId, Range, pool_spec};
 
 use super::lost_pods::is_pod_gone;
@@ -50,10 +50,14 @@ pub fn describe_wait(wait: Option<&v1::Wait>) -> String {
 
 /// Explains an address, whether it is held or not.
 pub fn explain_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
-    let mut explanation = match ledger.tables().grants().get(&address) {
-        Some(row) => explain_held_address(ledger, address, &row),
-        None => explain_free_address(ledger, address),
+    let state = ledger.ip_state(address);
+    let mut explanation = match &state {
+        IpState::Held { grant, identity } => {
+            explain_held_address(ledger, address, grant, identity.as_ref())
+        }
+        _ => explain_free_address(ledger, address, &state),
     };
+
     // An address stays reserved after its pool is deleted: R19.11.
     if explanation.addresses.is_empty()
         && ledger.pool_with(address).is_none()
@@ -62,20 +66,21 @@ pub fn explain_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
         explanation.text = format!("{}; {users}", explanation.text);
     }
     if explanation.addresses.is_empty() && ledger.pool_with(address).is_none() {
-        if let Some(row) = ledger.tables().cooling().get(&address)
-            && row.until.is_some()
+        if let IpState::SetAside(set_aside) = &state
+            && set_aside.strength != Strength::WhileInUse
         {
             explanation.text = format!(
                 "{}; if {} returns, it is {}",
                 explanation.text,
-                row.pool,
-                describe_set_aside(ledger, address, &row)
+                set_aside.pool,
+                describe_set_aside(ledger, address, set_aside)
             );
         }
         if let Some(user) = ledger.users_naming(address).next() {
             explanation.text = format!("{}; {user} names it", explanation.text);
         }
     }
+
     // The ledger does not allocate static IPs, so an Egress may use one regardless of its state.
     let egresses = ledger.tables().egresses().iter();
     for (name, _) in egresses.filter(|(_, row)| {
@@ -88,7 +93,12 @@ pub fn explain_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     explanation
 }
 
-fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1::Explanation {
+fn explain_held_address(
+    ledger: &Ledger,
+    address: IpAddr,
+    row: &GrantRow,
+    identity: Option<&PodIdentity>,
+) -> v1::Explanation {
     let held = views::encode_held_address(ledger, address, row);
     let mut text = format!(
         "in {} is held by {}; it has been held since {}, revision {}",
@@ -103,7 +113,7 @@ fn explain_held_address(ledger: &Ledger, address: IpAddr, row: &GrantRow) -> v1:
     if let Some(users) = describe_users(ledger, address) {
         text = format!("{text}; {users}");
     }
-    if let Some(IdentityRow { identity, .. }) = ledger.tables().identities().get(&address) {
+    if let Some(identity) = identity {
         let retention = duration::format(identity.retention);
         text = format!(
             "{text}; after that Pod, it is set aside for {retention} for a Pod with the identity {}",
@@ -164,7 +174,7 @@ pub fn describe_floating_ips(
 
 /// Names the pool that contains the address, has it in a pending spec, has retired it, or excludes
 /// it.
-fn explain_free_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
+fn explain_free_address(ledger: &Ledger, address: IpAddr, state: &IpState) -> v1::Explanation {
     let tables = ledger.tables();
     let has = |ranges: &[Range]| ranges.iter().any(|range| range.contains(address));
     let mode = tables.adoption().map_or(Mode::Standalone, |row| row.mode);
@@ -187,7 +197,7 @@ fn explain_free_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
     };
 
     let (pool, text) = if let Some((pool, _)) = in_force() {
-        (pool, describe_free_address(ledger, address, pool))
+        (pool, describe_free_address(ledger, address, state, pool))
     } else if let Some((pool, _)) = wanted() {
         let wait = views::encode_pool(ledger, pool).and_then(|pool| pool.waiting);
         (
@@ -235,30 +245,35 @@ fn exclusion_reason(put: &PutPool, address: IpAddr) -> Option<&'static str> {
 }
 
 /// Describes any restriction on a pool's free address: withheld, in cool-down, or headroom.
-fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> String {
+fn describe_free_address(
+    ledger: &Ledger,
+    address: IpAddr,
+    state: &IpState,
+    pool: &PoolId,
+) -> String {
     let last = "it is allocated to others only when no other address is free";
-    let cooling = ledger.tables().cooling().get(&address);
-    if let Some(why) = ledger
-        .withheld(address)
-        .filter(|_| !cooling.as_ref().is_some_and(CoolingRow::is_closed))
-    {
+
+    // An owner gets an exclusive address back even if it is withheld from all others.
+    let is_exclusive =
+        matches!(state, IpState::SetAside(set_aside) if set_aside.strength.is_exclusive());
+    if !is_exclusive && let Some(why) = ledger.withheld(address) {
         return format!("is never allocated by {pool}: {why}");
     }
-    if let Some(row) = &cooling {
-        let state = describe_set_aside(ledger, address, row);
-        return match row.until {
-            None => format!("in {pool} is {state}"),
-            Some(_) if row.strict => {
-                format!("in {pool} is {state}; `holdfast set-aside release {address}` frees it")
+
+    if let IpState::SetAside(set_aside) = state {
+        let wait = describe_set_aside(ledger, address, set_aside);
+        return match set_aside.strength {
+            Strength::WhileInUse => format!("in {pool} is {wait}"),
+            Strength::Strict { .. } => {
+                format!("in {pool} is {wait}; `holdfast set-aside release {address}` frees it")
             }
-            Some(_) => format!("in {pool} is free, but {state}; {last}"),
+            Strength::Preferred { .. } => format!("in {pool} is free, but {wait}; {last}"),
         };
     }
-    if let Some(row) = ledger.find_remembered_owner(address) {
+    if let IpState::Remembered { owner, until } = state {
         return format!(
-            "in {pool} is free, and remembered for {} until {}; others get it only if the pool cannot serve them as well otherwise",
-            row.owner,
-            time(row.until())
+            "in {pool} is free, and remembered for {owner} until {}; others get it only if the pool cannot serve them as well otherwise",
+            time(*until)
         );
     }
 
@@ -275,13 +290,9 @@ fn describe_free_address(ledger: &Ledger, address: IpAddr, pool: &PoolId) -> Str
 }
 
 /// `set aside for bank until TIME (restore); its owner was missing after a restore`.
-fn describe_set_aside(ledger: &Ledger, address: IpAddr, row: &CoolingRow) -> String {
-    let reason = ledger
-        .tables()
-        .set_aside_reason(address)
-        .unwrap_or(SetAsideReason::Unknown);
-    let owner = &row.former;
-    match row.until {
+fn describe_set_aside(ledger: &Ledger, address: IpAddr, set_aside: &SetAsideIp) -> String {
+    let SetAsideIp { owner, reason, .. } = set_aside;
+    match set_aside.strength.deadline() {
         Some(until) => format!(
             "set aside for {owner} until {} ({}); {}",
             time(until),
@@ -316,15 +327,21 @@ pub fn describe_users(ledger: &Ledger, address: IpAddr) -> Option<String> {
 
 /// Describes the deleted Pods that may still be using an address, and until when: R19.6.
 fn describe_lost_pods(ledger: &Ledger, address: IpAddr) -> Option<String> {
-    let row = ledger.tables().lost().get(&address)?;
-    let pod = |it: &LostPod| {
-        let node = it
+    let lost_pods = ledger.lost_pods(address);
+    if lost_pods.is_empty() {
+        return None;
+    }
+
+    let describe = |lost: &LostPod| {
+        let node = lost
             .node
             .as_ref()
             .map_or("an unknown Node".to_owned(), |node| format!("Node {node}"));
-        format!("Pod {} on {node}", views::pod_name(&it.pod))
+        format!("Pod {} on {node}", views::pod_name(&lost.pod))
     };
-    let pods = row.pods.iter().map(pod).collect::<Vec<_>>().join(" and ");
+    let pods: Vec<String> = lost_pods.iter().map(describe).collect();
+    let pods = pods.join(" and ");
+
     // A deadline of 0 has passed already, and only waits for the next entry.
     let until = ledger.lost_until(address).filter(|until| *until > 0);
     let until = until.map_or_default(|until| format!(", or at {} at the latest", time(until)));

@@ -275,28 +275,22 @@ pub fn list_set_aside(
     of: &[Subject],
     reasons: &[SetAsideReason],
 ) -> Result<Page<v1::SetAsideAddress>, Invalid> {
-    let rows = ledger
-        .tables()
-        .cooling()
-        .range(range_after(parse_address_token(part)?, None));
-    let shown = rows.map(|(address, row)| {
-        let is_wanted = of.iter().all(|subject| match subject {
+    let rows = ledger.list_set_aside(range_after(parse_address_token(part)?, None));
+    let shown = rows.map(|(address, set_aside)| {
+        let matches_subjects = of.iter().all(|subject| match subject {
             Subject::Address(only) => *only == address,
-            _ => subject.is_pool(&row.pool) || subject.is_holder(&row.former),
+            _ => subject.is_pool(&set_aside.pool) || subject.is_holder(&set_aside.owner),
         });
         // `ReleaseSetAside` cannot free an address that may be in use, so it is listed only on request.
-        let reason = ledger
-            .tables()
-            .set_aside_reason(address)
-            .filter(|reason| match reasons {
-                [] => *reason != SetAsideReason::InUse,
-                _ => reasons.iter().all(|wanted| wanted == reason),
-            });
+        let matches_reasons = match reasons {
+            [] => set_aside.reason != SetAsideReason::InUse,
+            _ => reasons.iter().all(|reason| *reason == set_aside.reason),
+        };
+
+        let wanted = matches_subjects && matches_reasons;
         with_read_cost(
             address,
-            reason
-                .filter(|_| is_wanted)
-                .map(|reason| views::encode_set_aside(address, &row, reason)),
+            wanted.then(|| views::encode_set_aside(address, &set_aside)),
         )
     });
     Ok(part.fill_page_from_rows(shown, ToString::to_string))

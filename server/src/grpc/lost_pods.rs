@@ -29,7 +29,7 @@ pub fn is_pod_gone(ledger: &Ledger, pod: &PodRef, address: IpAddr) -> bool {
 /// How many addresses have a lost Pod (R19.2), or an attachment that has outlived its Pod (R21.19).
 pub fn lost_pod_addresses(store: &Store) -> usize {
     let mut addresses: BTreeSet<IpAddr> =
-        store.read(|ledger| ledger.tables().lost().keys().copied().collect());
+        store.read(|ledger| ledger.list_ips_of_lost_pods().collect());
     visit_in_batches(store, Tables::attachments, |ledger, _, row| {
         let attached = row.addresses.iter().map(|one| one.address);
         addresses.extend(attached.filter(|address| is_pod_gone(ledger, &row.pod, *address)));

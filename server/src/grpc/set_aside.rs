@@ -4,6 +4,7 @@ use std::ops::Bound;
 
 use holdfast_api::v1;
 use holdfast_statemachine::Store;
+use holdfast_statemachine::ledger::Strength;
 use holdfast_statemachine::row::SetAsideReason;
 
 use crate::wire::Invalid;
@@ -17,16 +18,15 @@ pub fn count_set_aside_addresses(store: &Store) -> usize {
     let mut after = Bound::Unbounded;
     loop {
         let last = store.read(|ledger| {
-            let batch = ledger
-                .tables()
-                .cooling()
-                .range((after, Bound::Unbounded))
-                .take(BATCH_ROWS);
-            batch
-                .inspect(|(_, row)| count += usize::from(row.strict && row.until.is_some()))
-                .last()
+            let batch = ledger.list_set_aside((after, Bound::Unbounded));
+            let mut last = None;
+            for (address, set_aside) in batch.take(BATCH_ROWS) {
+                count += usize::from(matches!(set_aside.strength, Strength::Strict { .. }));
+                last = Some(address);
+            }
+            last
         });
-        let Some((address, _)) = last else {
+        let Some(address) = last else {
             return count;
         };
         after = Bound::Excluded(address);

@@ -9,10 +9,10 @@ use holdfast_api::v1;
 use holdfast_k8s_status::{egress_annotations, pool_annotations};
 use holdfast_statemachine::attachment::{AttachmentId, AttachmentRow};
 use holdfast_statemachine::command::{ReservationId, Retention};
-use holdfast_statemachine::ledger::{Block, Holding, blocks};
+use holdfast_statemachine::ledger::{Block, Holding, SetAsideIp, blocks};
 use holdfast_statemachine::row::{
-    CoolingRow, EgressItemRow, EgressRow, GrantRow, Holder, NodeRow, OrdinalRow, Pending, PodRef,
-    PoolRow, ReservationRow, SetAsideReason,
+    EgressItemRow, EgressRow, GrantRow, Holder, NodeRow, OrdinalRow, Pending, PodRef, PoolRow,
+    ReservationRow, SetAsideReason,
 };
 use holdfast_statemachine::scheduler::Explanation;
 use holdfast_statemachine::session::Life;
@@ -27,19 +27,15 @@ const BLOCKS_MAX: usize = 1_000;
 /// Why an address is on a Node that is not ready.
 const NOT_MOVED_REASON: &str = "not moved: its Node is not ready, but neither are most other Nodes";
 
-pub fn encode_set_aside(
-    address: IpAddr,
-    row: &CoolingRow,
-    reason: SetAsideReason,
-) -> v1::SetAsideAddress {
+pub fn encode_set_aside(address: IpAddr, set_aside: &SetAsideIp) -> v1::SetAsideAddress {
     v1::SetAsideAddress {
         address: address.to_string(),
-        pool: row.pool.to_string(),
-        owner: Some(holder(&row.former)),
-        since: time(row.since),
-        until: row.until.map_or_default(time),
-        strict: row.is_closed(),
-        reason: reason.name().to_owned(),
+        pool: set_aside.pool.to_string(),
+        owner: Some(holder(&set_aside.owner)),
+        since: time(set_aside.since),
+        until: set_aside.strength.deadline().map_or_default(time),
+        strict: set_aside.strength.is_exclusive(),
+        reason: set_aside.reason.name().to_owned(),
     }
 }
 

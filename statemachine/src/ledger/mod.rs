@@ -15,7 +15,7 @@
 //!   floating IP in its Namespace;
 //! - time: `time_in_doubt` postpones the periods that began while the time lagged;
 //! - rows: `state` writes them, updates the `derived` indexes, and can roll both back;
-//! - queries: `preview`, `views`, `blocks`, `identities`, `check`.
+//! - queries: `ip_state`, `preview`, `views`, `blocks`, `identities`, `check`.
 
 mod address_conflict;
 mod adopt;
@@ -35,6 +35,7 @@ mod grants;
 mod holding;
 mod identities;
 mod inheritance;
+mod ip_state;
 mod ipam_claims;
 mod lost;
 mod networks;
@@ -98,6 +99,7 @@ use state::State;
 pub use blocks::{Block, blocks};
 pub use check::Violation;
 pub use identities::Held;
+pub use ip_state::{IpState, SetAsideIp, Strength};
 pub use plan::Needed;
 pub use records::RecordVerdict;
 pub use views::{Holding, Usage};

@@ -5,8 +5,9 @@ use std::net::IpAddr;
 
 use super::Ledger;
 use super::derived::previous_owners::{locate_owner, namespace_of};
+use super::ip_state::SetAsideIp;
 use crate::remembered::PER_NAMESPACE_MAX;
-use crate::row::{CoolingRow, DisplacedRow, Holder};
+use crate::row::{DisplacedRow, Holder};
 use crate::set_aside::SetAside;
 use crate::{Name, PoolId};
 
@@ -122,8 +123,8 @@ impl Ledger {
     }
 
     /// The addresses that are set aside because objects of a Namespace record them, ascending.
-    pub fn list_recorded(&self, namespace: &Name) -> impl Iterator<Item = (IpAddr, CoolingRow)> {
+    pub fn list_recorded(&self, namespace: &Name) -> impl Iterator<Item = (IpAddr, SetAsideIp)> {
         let addresses = self.derived().previous_owners.list_recorded(namespace);
-        addresses.filter_map(|address| Some((address, self.tables().cooling().get(&address)?)))
+        addresses.filter_map(|address| Some((address, self.ip_state(address).into_set_aside()?)))
     }
 }

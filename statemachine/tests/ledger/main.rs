@@ -8,6 +8,7 @@ mod conformance;
 mod dry_run;
 mod fixture;
 mod invariants;
+mod ip_state;
 mod machine;
 mod model;
 mod observation;

@@ -24,7 +24,7 @@ mod readiness;
 mod release;
 mod reservations;
 mod retention;
-mod returning;
+pub mod returning;
 mod sessions;
 mod settings;
 mod slices;

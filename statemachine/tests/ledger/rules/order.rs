@@ -450,9 +450,11 @@ fn a_namespace_crowds_out_neither_another_nor_its_own_records() {
             .collect(),
     );
 
-    let tables = fixture.machine.tables();
-    assert_eq!(tables.remembered().len(), PER_NAMESPACE_MAX + 1);
-    assert_eq!(tables.cooling().len(), PER_NAMESPACE_MAX + 1);
-    assert!(tables.remembered().contains_key(&ip("1.1.1.1")));
-    assert!(!tables.remembered().contains_key(&ip("10.8.1.0")));
+    let ledger = &fixture.machine;
+    let rows = ledger.tables().rows();
+    let remembered = rows.filter(|(_, row)| matches!(row, Row::Remembered(_)));
+    assert_eq!(remembered.count(), PER_NAMESPACE_MAX + 1);
+    assert_eq!(ledger.list_set_aside(..).count(), PER_NAMESPACE_MAX + 1);
+    assert!(fixture.row(&Key::Remembered(ip("1.1.1.1"))).is_some());
+    assert!(fixture.row(&Key::Remembered(ip("10.8.1.0"))).is_none());
 }

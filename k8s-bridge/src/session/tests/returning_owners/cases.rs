@@ -1,8 +1,8 @@
 //! Records, claims and annotations that users edit.
 
 use holdfast_k8s_translate::annotations::{FIXED, NAMESPACES, QUOTA, WHEN_DELETED};
-use holdfast_statemachine::Family;
 use holdfast_statemachine::row::AllocationOrder;
+use holdfast_statemachine::{Family, Row};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -178,7 +178,7 @@ async fn a_running_pod_that_is_annotated_keeps_its_ip_and_its_successor_waits() 
 fn count_set_aside(cluster: &Cluster) -> usize {
     cluster
         .ledger
-        .read(|ledger| ledger.tables().cooling().len())
+        .read(|ledger| ledger.list_set_aside(..).count())
 }
 
 #[tokio::test(start_paused = true)]
@@ -246,12 +246,12 @@ async fn nothing_is_set_aside_for_a_name_that_cannot_return() {
         cluster.create(manifests::node());
         cluster.create(pod);
         cluster.run_for(5).await;
-        assert_eq!(
-            cluster
-                .ledger
-                .read(|ledger| ledger.tables().confirmed().len()),
-            usize::from(returns)
-        );
+        let confirmed = cluster.ledger.read(|ledger| {
+            let rows = ledger.tables().rows();
+            rows.filter(|(_, row)| matches!(row, Row::Confirmed(_)))
+                .count()
+        });
+        assert_eq!(confirmed, usize::from(returns));
 
         cluster.edit(&cluster.list("Pod")[0], |pod| {
             pod["status"]["phase"] = "Succeeded".into();

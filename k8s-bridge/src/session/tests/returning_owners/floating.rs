@@ -399,9 +399,10 @@ async fn a_pod_yields_only_once_while_its_ips_are_set_aside() {
         assert_eq!(read_revision(&cluster), before, "{objects:?}");
 
         // The stand-in's ledger has no clock that would end the cool-downs.
-        let set_aside = cluster
-            .ledger
-            .read(|ledger| ledger.tables().cooling().keys().collect());
+        let set_aside = cluster.ledger.read(|ledger| {
+            let listed = ledger.list_set_aside(..);
+            listed.map(|(address, _)| address).collect()
+        });
         cluster
             .ledger
             .apply(vec![Action::ReleaseSetAside(set_aside)]);

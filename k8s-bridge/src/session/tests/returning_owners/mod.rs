@@ -456,7 +456,7 @@ impl History {
         // A Pod of the snapshot may run on an unknown Node, and its successor waits for that: R19.4.
         if cluster
             .ledger
-            .read(|ledger| !ledger.tables().lost().is_empty())
+            .read(|ledger| ledger.list_ips_of_lost_pods().next().is_some())
         {
             cluster.ledger.pass_time(90_000);
             cluster.run_for(5).await;
