@@ -1,6 +1,7 @@
 //! `v1` Node.
 
 use holdfast_statemachine::Name;
+use holdfast_statemachine::command::Kubelet;
 use jiff::Timestamp;
 use serde::Deserialize;
 
@@ -10,6 +11,10 @@ use super::metadata::null_is_default;
 /// A kubelet reports a graceful shutdown only by this message in its `Ready` condition
 /// (`ShutdownStatus` in `pkg/kubelet/nodeshutdown` of Kubernetes 1.36).
 const SHUTTING_DOWN: &str = "node is shutting down";
+
+/// The taint that marks a Node as powered off, so that its Pods no longer run. Kubernetes then
+/// deletes them.
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// A Node.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -35,6 +40,22 @@ impl Node {
     pub fn ready_condition(&self) -> Option<&NodeCondition> {
         let mut conditions = self.status.conditions.iter();
         conditions.find(|condition| &*condition.kind == "Ready")
+    }
+
+    /// The state of its kubelet. The Node is ready exactly if that is [`Kubelet::Ready`].
+    pub fn kubelet_state(&self) -> Kubelet {
+        // A kubelet that reports is running, whatever the taints say.
+        let condition = self.ready_condition();
+        if condition.is_some_and(|condition| &*condition.status == "True") {
+            return Kubelet::Ready;
+        }
+
+        let mut taints = self.spec.taints.iter();
+        if taints.any(|taint| &*taint.key == OUT_OF_SERVICE) {
+            Kubelet::OutOfService
+        } else {
+            Kubelet::Silent
+        }
     }
 
     /// Whether its kubelet reports a graceful shutdown.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use holdfast_k8s_objects::Node;
+use holdfast_statemachine::command::Kubelet;
 use jiff::{SignedDuration, Timestamp};
 
 /// Debounces a Node's `Ready` condition. Both delays count from the condition's
@@ -24,18 +25,15 @@ impl Readiness {
         before: Option<bool>,
         now: Timestamp,
     ) -> (bool, Option<Duration>) {
-        let condition = node
-            .status
-            .conditions
-            .iter()
-            .find(|condition| &*condition.kind == "Ready");
-        let is_ready = condition.is_some_and(|condition| &*condition.status == "True");
+        let is_ready = node.kubelet_state() == Kubelet::Ready;
+
         // Neither span applies to a Node that is new, or whose condition did not change.
         let Some(before) = before.filter(|before| *before != is_ready) else {
             return (is_ready, None);
         };
+
         let span = if is_ready { self.stable } else { self.grace };
-        let since = condition.and_then(|condition| condition.since);
+        let since = node.ready_condition().and_then(|condition| condition.since);
         let left = since.map_or(Duration::ZERO, |since| remaining_time(since, span, now));
         if left.is_zero() {
             (is_ready, None)

@@ -14,6 +14,7 @@ use holdfast_k8s_objects::lane::Lane;
 use holdfast_k8s_objects::reasons::EventReason;
 use holdfast_k8s_translate::annotations::{FIXED, POOLS, WHEN_SCALED};
 use holdfast_statemachine::Tables;
+use holdfast_statemachine::command::Kubelet;
 use serde_json::{Value, json};
 
 use super::absence::MIRROR_POD_GRACE;
@@ -263,6 +264,19 @@ fn beside_a_silent_node() -> Fixture {
     fixture.declare::<StatefulSets>(&set(1));
     fixture.declare::<Pods>(&on_node(0, "pod-0", "Running"));
     fixture
+}
+
+#[tokio::test]
+async fn a_node_without_a_ready_condition_is_unready_and_its_kubelet_silent() {
+    let fixture = Fixture::new();
+    let node = json!({"metadata": {"name": "new", "uid": "node-1"}, "status": {"conditions": []}});
+    let key = fixture.show::<Nodes>(&node);
+    fixture.reconcile(&key).await;
+
+    let row = fixture
+        .ledger
+        .read(|ledger| ledger.tables().nodes()["new"].clone());
+    assert_eq!((row.ready, row.kubelet), (false, Kubelet::Silent));
 }
 
 #[tokio::test]

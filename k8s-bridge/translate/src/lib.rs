@@ -311,7 +311,9 @@ pub fn plan_with_existing_reservations<'a>(
         if plan.keep_if_pools_are_hidden(object, namespace, &lookup) {
             continue;
         }
-        match translate(Accepted::default(), object, namespace, &lookup) {
+
+        let defaulted = node::with_default_readiness(object);
+        match translate(Accepted::default(), &defaulted, namespace, &lookup) {
             Ok(Translated {
                 actions,
                 warnings,

@@ -1,24 +1,37 @@
 //! Translates a Node into a ledger command.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_k8s_objects::reasons::EventReason;
-use holdfast_k8s_objects::{Kind, Node};
-use holdfast_statemachine::address;
+use holdfast_k8s_objects::{Kind, Node, NodeCondition, Object};
 use holdfast_statemachine::command::{CAPACITY_MAX, Kubelet, PutNode};
+use holdfast_statemachine::{Name, address};
 
 use super::annotations;
 use super::uid::uid;
 use super::validation::Diagnostics;
 
-/// The taint that marks a Node as powered off, so that its Pods no longer run. Kubernetes then
-/// deletes them.
-const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+/// No kubelet reports on a manifest, so a Node that is written without a `Ready` condition gets
+/// one that is `True`. Every other object stays as it is.
+pub(super) fn with_default_readiness(manifest: &Object) -> Cow<'_, Object> {
+    if let Object::Node(node) = manifest
+        && node.ready_condition().is_none()
+    {
+        let mut node = node.clone();
+        node.status.conditions.push(NodeCondition {
+            kind: "Ready".into(),
+            status: "True".into(),
+            since: None,
+            message: Name::default(),
+        });
+        return Cow::Owned(Object::Node(node));
+    }
+    Cow::Borrowed(manifest)
+}
 
-/// A Node is ready unless it has a Ready condition that is other than `True`. So one written by
-/// hand, without conditions, is ready. With an unreadable capacity it has the default one, as with
-/// Antrea.
+/// A Node with an unreadable capacity has the default one, as with Antrea.
 pub(super) fn translate_node(node: &Node, diagnostics: &mut Diagnostics) -> PutNode {
     let metadata = &node.metadata;
     let key = annotations::CAPACITY;
@@ -52,27 +65,14 @@ pub(super) fn translate_node(node: &Node, diagnostics: &mut Diagnostics) -> PutN
         used,
     );
 
-    let ready = node
-        .status
-        .conditions
-        .iter()
-        .all(|condition| &*condition.kind != "Ready" || &*condition.status == "True");
-    let is_out_of_service = node
-        .spec
-        .taints
-        .iter()
-        .any(|taint| &*taint.key == OUT_OF_SERVICE);
+    let kubelet = node.kubelet_state();
     PutNode {
         name: metadata.name.clone(),
         uid: uid(Kind::Node, metadata),
         labels: metadata.labels.clone(),
-        ready,
+        ready: kubelet == Kubelet::Ready,
         capacity,
-        kubelet: match (ready, is_out_of_service) {
-            (true, _) => Kubelet::Ready,
-            (false, false) => Kubelet::Silent,
-            (false, true) => Kubelet::OutOfService,
-        },
+        kubelet,
     }
 }
 

@@ -367,6 +367,9 @@ fn a_node_reports_its_kubelets_state() {
     let status =
         |ready: &str| format!("status: {{conditions: [{{type: Ready, status: '{ready}'}}]}}");
     for (more, kubelet) in [
+        // No kubelet reports on a manifest.
+        (String::new(), Kubelet::Ready),
+        (taint.to_owned(), Kubelet::Ready),
         (status("True"), Kubelet::Ready),
         (status("Unknown"), Kubelet::Silent),
         (status("False"), Kubelet::Silent),
