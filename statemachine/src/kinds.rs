@@ -92,7 +92,7 @@ pub(crate) struct KindName {
 }
 
 macro_rules! row_kinds {
-    ($( $(#[$doc:meta])* $tag:literal $kind:ident($key:ty) $table:ident: $row:ident in $map:ident; )*) => {
+    ($( $(#[$doc:meta])* $tag:literal $kind:ident($key:ty) $vis:vis $table:ident: $row:ident in $map:ident; )*) => {
         /// Names one row.
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub enum Key { $( $(#[$doc])* $kind($key), )* }
@@ -108,7 +108,7 @@ macro_rules! row_kinds {
         pub struct Tables { $( $table: $map<$key, $row>, )* }
 
         impl Tables {
-            $( $(#[$doc])* pub fn $table(&self) -> &$map<$key, $row> { &self.$table } )*
+            $( $(#[$doc])* $vis fn $table(&self) -> &$map<$key, $row> { &self.$table } )*
 
             /// One row, if it is there.
             pub fn row(&self, key: &Key) -> Option<Row> {
@@ -214,79 +214,80 @@ macro_rules! row_kinds {
     };
 }
 
+// The tables that say whose an IP was are private: other crates ask `Ledger::ip_state`.
 row_kinds! {
     /// The ledger's position.
-    0 Clock(()) clocks: Clock in BTreeMap;
+    0 Clock(()) pub clocks: Clock in BTreeMap;
     /// The cluster-wide settings.
-    1 Settings(()) all_settings: Settings in BTreeMap;
+    1 Settings(()) pub all_settings: Settings in BTreeMap;
     /// Declared pools.
-    2 Pool(PoolId) pools: PoolRow in BTreeMap;
+    2 Pool(PoolId) pub pools: PoolRow in BTreeMap;
     /// When an address of a pool was last granted or freed.
-    3 PoolUse(PoolId) pool_uses: PoolUse in BTreeMap;
+    3 PoolUse(PoolId) pub pool_uses: PoolUse in BTreeMap;
     /// Deleted pools that still have allocated addresses.
-    4 Retired(PoolId) retired: RetiredRow in BTreeMap;
+    4 Retired(PoolId) pub retired: RetiredRow in BTreeMap;
     /// The holder of each allocated address.
-    5 Grant(IpAddr) grants: GrantRow in PackedMap;
+    5 Grant(IpAddr) pub grants: GrantRow in PackedMap;
     /// Released addresses in cool-down.
-    6 Cooling(IpAddr) cooling: CoolingRow in PackedMap;
+    6 Cooling(IpAddr) pub(crate) cooling: CoolingRow in PackedMap;
     /// StatefulSets' reservations.
-    7 Reservation(ReservationId) reservations: ReservationRow in BTreeMap;
+    7 Reservation(ReservationId) pub reservations: ReservationRow in BTreeMap;
     /// Ordinals that have or had a Pod.
-    8 Ordinal((ReservationId, u32)) ordinals: OrdinalRow in PackedMap;
+    8 Ordinal((ReservationId, u32)) pub ordinals: OrdinalRow in PackedMap;
     /// Egresses.
-    9 Egress(Name) egresses: EgressRow in BTreeMap;
+    9 Egress(Name) pub egresses: EgressRow in BTreeMap;
     /// The opaque remainder of each Egress's spec.
-    10 EgressRest(Name) egress_rests: EgressRest in BTreeMap;
+    10 EgressRest(Name) pub egress_rests: EgressRest in BTreeMap;
     /// The egress IPs on Nodes.
-    11 Placement(IpAddr) placements: PlacementRow in BTreeMap;
+    11 Placement(IpAddr) pub placements: PlacementRow in BTreeMap;
     /// Nodes.
-    12 Node(Name) nodes: NodeRow in BTreeMap;
+    12 Node(Name) pub nodes: NodeRow in BTreeMap;
     /// The state of the adoption, if one was ever begun.
-    13 Adoption(()) adoptions: AdoptionRow in BTreeMap;
+    13 Adoption(()) pub adoptions: AdoptionRow in BTreeMap;
     /// Changed pools whose users are still to be reconciled.
-    14 PoolWork(PoolId) pool_works: PoolWork in BTreeMap;
+    14 PoolWork(PoolId) pub pool_works: PoolWork in BTreeMap;
     /// Addresses with which lost Pods may still run.
-    15 Lost(IpAddr) lost: LostRow in BTreeMap;
+    15 Lost(IpAddr) pub(crate) lost: LostRow in BTreeMap;
     /// The agents of Nodes.
-    16 Agent(Name) agents: AgentRow in BTreeMap;
+    16 Agent(Name) pub agents: AgentRow in BTreeMap;
     /// Interfaces of Pods that have addresses.
-    17 Attachment(AttachmentId) attachments: AttachmentRow in BTreeMap;
+    17 Attachment(AttachmentId) pub attachments: AttachmentRow in BTreeMap;
     /// The source of Node liveness.
-    18 Liveness(()) livenesses: Liveness in BTreeMap;
+    18 Liveness(()) pub livenesses: Liveness in BTreeMap;
     /// The sessions of agents, by Node.
-    19 Session(Name) sessions: Session in BTreeMap;
+    19 Session(Name) pub sessions: Session in BTreeMap;
     /// The witness sets, since cluster version 2.
-    20 Witnesses(()) all_witnesses: Witnesses in BTreeMap;
+    20 Witnesses(()) pub all_witnesses: Witnesses in BTreeMap;
     /// The pools for which a Node is not eligible, by Node, since cluster version 2.
-    21 Exclusion(Name) exclusions: ExclusionRow in BTreeMap;
+    21 Exclusion(Name) pub exclusions: ExclusionRow in BTreeMap;
     /// The exclusions of pools, since cluster version 2.
-    22 PoolExclusions(PoolId) pool_exclusions: PoolExclusions in BTreeMap;
+    22 PoolExclusions(PoolId) pub pool_exclusions: PoolExclusions in BTreeMap;
     /// The addresses of Nodes, since cluster version 2.
-    23 NodeAddresses(Name) node_addresses: NodeAddresses in BTreeMap;
+    23 NodeAddresses(Name) pub node_addresses: NodeAddresses in BTreeMap;
     /// The addresses that bound Pods run with, since cluster version 2.
-    24 Running((ReservationId, u32)) running: RunningRow in BTreeMap;
+    24 Running((ReservationId, u32)) pub running: RunningRow in BTreeMap;
     /// The zonal Egresses, since cluster version 2.
-    25 EgressSpread(Name) egress_spreads: EgressSpread in BTreeMap;
+    25 EgressSpread(Name) pub egress_spreads: EgressSpread in BTreeMap;
     /// The identities of the Pods whose addresses outlive them, since cluster version 4.
-    26 Identity(IpAddr) identities: IdentityRow in BTreeMap;
+    26 Identity(IpAddr) pub(crate) identities: IdentityRow in BTreeMap;
     /// The addresses that other objects name, since cluster version 4.
-    27 NamedAddresses(AddressUser) named_addresses: NamedAddresses in BTreeMap;
+    27 NamedAddresses(AddressUser) pub named_addresses: NamedAddresses in BTreeMap;
     /// The allocation order of pools that have none of their own, since cluster version 5.
-    28 DefaultOrder(()) default_orders: AllocationOrder in BTreeMap;
+    28 DefaultOrder(()) pub default_orders: AllocationOrder in BTreeMap;
     /// The options of pools, since cluster version 5.
-    29 PoolOptions(PoolId) pool_options: PoolOptions in BTreeMap;
+    29 PoolOptions(PoolId) pub pool_options: PoolOptions in BTreeMap;
     /// Why each cooling address is set aside, since cluster version 5.
-    30 Reason(IpAddr) reasons: SetAsideReason in PackedMap;
+    30 Reason(IpAddr) pub(crate) reasons: SetAsideReason in PackedMap;
     /// The addresses that static owners have freed, since cluster version 5.
-    31 Remembered(IpAddr) remembered: RememberedRow in PackedMap;
+    31 Remembered(IpAddr) pub(crate) remembered: RememberedRow in PackedMap;
     /// The owners whose records name the addresses of others, since cluster version 5.
-    32 Displaced(ReservationId) displaced: DisplacedRow in BTreeMap;
+    32 Displaced(ReservationId) pub displaced: DisplacedRow in BTreeMap;
     /// The held addresses that their owners have used, since cluster version 5.
-    33 Confirmed(IpAddr) confirmed: ConfirmedRow in PackedMap;
+    33 Confirmed(IpAddr) pub(crate) confirmed: ConfirmedRow in PackedMap;
     /// The scheduled Pods with floating IPs, by UID, since cluster version 5.
-    34 Floating(Name) floating: FloatingRow in BTreeMap;
+    34 Floating(Name) pub floating: FloatingRow in BTreeMap;
     /// The port certificates of egress IPs, since cluster version 7.
-    35 Ports(IpAddr) ports: PortsRow in BTreeMap;
+    35 Ports(IpAddr) pub ports: PortsRow in BTreeMap;
 }
 
 impl Tables {
@@ -303,15 +304,6 @@ impl Tables {
     /// The allocation order of pools that have none of their own.
     pub fn default_order(&self) -> AllocationOrder {
         self.default_orders.get(&()).copied().unwrap_or_default()
-    }
-
-    /// Why an address is set aside, if it is: R27.16.
-    pub fn set_aside_reason(&self, address: IpAddr) -> Option<SetAsideReason> {
-        Some(
-            self.cooling
-                .get(&address)?
-                .resolve_reason(self.reasons.get(&address)),
-        )
     }
 
     /// The state of the adoption, if one was ever begun.

@@ -165,6 +165,15 @@ impl PodIdentity {
     pub fn new(name: Name, retention: Millis) -> PodIdentity {
         PodIdentity { name, retention }
     }
+
+    /// The owner for which a Pod's address is set aside: that Pod under this identity's name.
+    pub fn successor_of(&self, holder: &Holder) -> Holder {
+        let mut successor = holder.clone();
+        if let Holder::Pod { pod, .. } = &mut successor {
+            pod.name = self.name.clone();
+        }
+        successor
+    }
 }
 
 /// See [`Action::AttachRetained`](crate::Action::AttachRetained).
@@ -215,14 +224,5 @@ impl IdentityRow {
             namespace,
             identity,
         }
-    }
-
-    /// The owner for which an address of this Pod is set aside: the Pod under its identity's name.
-    pub fn successor_of(&self, holder: &Holder) -> Holder {
-        let mut successor = holder.clone();
-        if let Holder::Pod { pod, .. } = &mut successor {
-            pod.name = self.identity.name.clone();
-        }
-        successor
     }
 }

@@ -14,8 +14,9 @@ use holdfast_k8s_objects::{CiliumPolicy, Object};
 use holdfast_k8s_translate::annotations::HOSTED_SINCE;
 use holdfast_k8s_translate::{CiliumRequest, is_managed_policy, parse_cilium_request};
 use holdfast_statemachine::command::{DeleteEgress, EgressItem, PutEgress};
+use holdfast_statemachine::ledger::SetAsideIp;
 use holdfast_statemachine::owner_kind::{EgressOwner, name_policy_egress};
-use holdfast_statemachine::row::{CoolingRow, EgressItemRow, EgressRow, Holder};
+use holdfast_statemachine::row::{EgressItemRow, EgressRow, Holder};
 use holdfast_statemachine::{Ledger, Name, PoolId, PoolKind, Source, Waiting, pool_spec};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -238,23 +239,22 @@ fn choose_name(
     named: &BTreeSet<IpAddr>,
 ) -> Name {
     let tables = ledger.tables();
-    let former = |row: CoolingRow| match row.former {
+    let former = |set_aside: SetAsideIp| match set_aside.owner {
         Holder::Egress { name } if !tables.egresses().contains_key(&name) => Some(name),
         _ => None,
     };
     let returning = if let Some(address) = address {
         // Policies share IPs, so the IP may be set aside under the name of another.
-        tables
-            .cooling()
-            .get(&address)
-            .filter(CoolingRow::is_closed)
+        ledger
+            .ip_state(address)
+            .into_set_aside()
+            .filter(|set_aside| set_aside.strength.is_exclusive())
             .and_then(former)
             .filter(|name| matches!(EgressOwner::parse(name), EgressOwner::CiliumPolicy(_)))
     } else {
-        let own = tables
-            .cooling()
-            .iter()
-            .filter_map(|(_, row)| Some((row.since, former(row)?)));
+        let own = ledger
+            .list_set_aside(..)
+            .filter_map(|(_, set_aside)| Some((set_aside.since, former(set_aside)?)));
         own.filter(|(_, name)| {
             EgressOwner::parse(name) == EgressOwner::CiliumPolicy(&policy.metadata.name)
         })

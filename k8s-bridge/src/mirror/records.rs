@@ -12,6 +12,7 @@ use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate::annotations::RECORD;
 use holdfast_k8s_translate::record::{self, Record, Slot};
 use holdfast_statemachine::command::ObjectId;
+use holdfast_statemachine::ledger::IpState;
 use holdfast_statemachine::owner_kind::name_policy_egress;
 use holdfast_statemachine::row::{EgressItemRow, GrantRow, Holder};
 use holdfast_statemachine::set_aside::SetAside;
@@ -91,7 +92,14 @@ fn list_held(ledger: &Ledger, key: &Key, live: &Live) -> Vec<(IpAddr, GrantRow)>
         Some(ObjectId::Pod(namespace, name)) => {
             let mut all = ledger.addresses_of_pod(&namespace, &name, &live.uid);
             all.retain(|address| {
-                ledger.is_bound(&live.uid) || tables.identities().contains_key(address)
+                ledger.is_bound(&live.uid)
+                    || matches!(
+                        ledger.ip_state(*address),
+                        IpState::Held {
+                            identity: Some(_),
+                            ..
+                        }
+                    )
             });
             all
         }
@@ -124,11 +132,8 @@ fn build_record(
     mut record: Record,
 ) -> Record {
     let is_set_aside = |item: &SetAside| {
-        ledger
-            .tables()
-            .cooling()
-            .get(&item.address)
-            .is_some_and(|row| owner_text(&row.former) == owner_text(&item.owner))
+        let set_aside = ledger.ip_state(item.address).into_set_aside();
+        set_aside.is_some_and(|set_aside| owner_text(&set_aside.owner) == owner_text(&item.owner))
     };
     let preferences = record::list_preferences(object, &record);
     let set_aside: BTreeSet<IpAddr> = preferences

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use holdfast_k8s_translate::record::{Record, Slot};
+use holdfast_statemachine::ledger::IpState;
 use holdfast_statemachine::row::{GrantRow, Holder};
 use holdfast_statemachine::{Ledger, Revision};
 
@@ -72,19 +73,15 @@ fn find_address_of_predecessor(
     address: IpAddr,
     grant: &GrantRow,
 ) -> Option<IpAddr> {
-    let successor = ledger
-        .tables()
-        .identities()
-        .get(&address)?
-        .successor_of(&grant.holder);
+    let IpState::Held { identity, .. } = ledger.ip_state(address) else {
+        return None;
+    };
+    let successor = identity?.successor_of(&grant.holder);
     let slot = Slot::of(&successor, address);
 
     let mut candidates = ledger.list_addresses_set_aside_for(&successor).into_iter();
     candidates.find(|had| {
-        ledger
-            .tables()
-            .cooling()
-            .get(had)
-            .is_some_and(|row| Slot::of(&row.former, *had) == slot)
+        let set_aside = ledger.ip_state(*had).into_set_aside();
+        set_aside.is_some_and(|set_aside| Slot::of(&set_aside.owner, *had) == slot)
     })
 }

@@ -14,6 +14,7 @@ use holdfast_statemachine::address_user::UserKind;
 use holdfast_statemachine::command::{
     ReleaseReservation, ReservationId, Reserve, ReserveSpec, Retention,
 };
+use holdfast_statemachine::ledger::{IpState, Strength};
 use holdfast_statemachine::owner_kind::{EgressOwner, name_policy_egress};
 use holdfast_statemachine::row::{EgressItemRow, GrantRow, Holder};
 use holdfast_statemachine::set_aside::{ADDRESSES_MAX, RETURN_PERIOD, SetAside, SetAsideReason};
@@ -119,14 +120,11 @@ impl AbsentOwners<'_> {
             list.extend(self.list_for_reservation(id));
         }
 
-        for (address, row) in tables.identities() {
-            let Some(grant) = tables.grants().get(address) else {
-                continue;
-            };
+        for (address, grant, identity) in self.ledger.list_held_with_identity() {
             if matches!(&grant.holder, Holder::Pod { pod, .. } if self.is_absent(&Key::pod(&pod.namespace, &pod.name), &pod.uid))
             {
-                let owner = row.successor_of(&grant.holder);
-                items.push(set_aside(*address, grant, owner, row.identity.retention));
+                let owner = identity.successor_of(&grant.holder);
+                items.push(set_aside(address, grant, owner, identity.retention));
             }
         }
 
@@ -152,30 +150,28 @@ impl AbsentOwners<'_> {
         }
 
         // The owners that an earlier restore waited for.
-        for (address, row) in tables.cooling().iter() {
-            let duration = row.until.map_or(0, |until| until - row.since);
-            if row.strict
-                && duration >= RETURN_PERIOD
-                && let Some(reason) = tables.set_aside_reason(address)
-            {
-                renewed.entry(reason).or_default().push(
-                    SetAside::new(address, row.pool, row.former.clone())
+        for (address, earlier) in self.ledger.list_set_aside(..) {
+            let Strength::Strict { until } = earlier.strength else {
+                continue;
+            };
+            let duration = until - earlier.since;
+            if duration >= RETURN_PERIOD {
+                renewed.entry(earlier.reason).or_default().push(
+                    SetAside::new(address, earlier.pool, earlier.owner.clone())
                         .strictly_for(duration)
-                        .taken_from(row.former),
+                        .taken_from(earlier.owner),
                 );
             }
         }
+
         for (user, row) in tables.named_addresses() {
             let owner = Holder::Observed {
                 owner: user.to_string().into(),
             };
             let free = row.addresses.iter().filter(|address| {
                 user.kind != UserKind::Sandbox
-                    && !tables.grants().contains_key(address)
-                    && !tables
-                        .remembered()
-                        .get(address)
-                        .is_some_and(|row| row.has_owner())
+                    && !matches!(self.ledger.ip_state(**address), IpState::Held { .. })
+                    && !self.ledger.has_static_memory(**address)
             });
             items.extend(free.filter_map(|it| {
                 Some(SetAside::new(

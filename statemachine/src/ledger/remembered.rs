@@ -43,7 +43,7 @@ impl Ledger {
     }
 
     /// The owner that gets a free address back because it had it, if its pool's order says so.
-    pub fn find_remembered_owner(&self, address: IpAddr) -> Option<RememberedRow> {
+    pub(super) fn find_remembered_owner(&self, address: IpAddr) -> Option<RememberedRow> {
         let pool = self
             .pool_with(address)
             .filter(|pool| self.reuses_last(pool))?;
@@ -54,7 +54,7 @@ impl Ledger {
             .filter(|row| row.has_owner() && space.is_free(address) && !space.is_cooling(address))
     }
 
-    /// The number of a pool's addresses for which [`Ledger::find_remembered_owner`] finds one.
+    /// The number of a pool's addresses that are [remembered](super::IpState::Remembered).
     pub fn count_remembered(&self, pool: &PoolId) -> u128 {
         let space = self
             .spaces()
@@ -71,6 +71,7 @@ impl Ledger {
                 self.tables()
                     .identities()
                     .get(&address)?
+                    .identity
                     .successor_of(holder),
             ),
             Holder::Named { .. } | Holder::Observed { .. } => None,

@@ -108,7 +108,7 @@ impl Ledger {
             .get(&pool)
             .map_or(0, |row| row.wanted.cool_down);
         Some(
-            SetAside::new(address, pool, row.successor_of(&holder))
+            SetAside::new(address, pool, row.identity.successor_of(&holder))
                 .strictly_for(row.identity.retention.max(cool_down)),
         )
     }
