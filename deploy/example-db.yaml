@@ -1,4 +1,4 @@
-# The README's manifest. It needs example-pools.yaml.
+# The manifest of docs/cni-ipam.md#example. It needs example-pools.yaml.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: db}

@@ -1,4 +1,4 @@
-# Chart values for docs/cni-ipam.md#example: agents with static Pod IPs and the Egress gateway.
+# Chart values for docs/cni-ipam.md#example: agents with interface IPs and the Egress gateway.
 agent:
   enabled: true
   ipam: true

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: holdfast
-description: Static Pod IPs, floating IPs and highly available egress IPs. For the last two, set agent.egressGateway=true.
+description: Interface IPs, floating IPs and highly available egress IPs. For the last two, set agent.egressGateway=true.
 version: 0.8.0
 appVersion: 0.8.0
 kubeVersion: ">=1.31.0-0"
