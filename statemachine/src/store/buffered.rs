@@ -28,7 +28,14 @@ struct Pending {
     /// Writes that later ones have replaced count, too.
     bytes: usize,
     /// During a compaction, the writes that sled has and its copy lacks.
-    journal: Option<Writes>,
+    journal: Option<Journal>,
+}
+
+#[derive(Debug, Default)]
+struct Journal {
+    writes: Writes,
+    /// Writes that later ones have replaced count, too.
+    bytes: usize,
 }
 
 impl BufferedTree {
@@ -151,16 +158,20 @@ impl BufferedTree {
 
     /// From now on, keeps all writes that reach sled for [`BufferedTree::take_journal`].
     pub(crate) fn start_journal(&self) {
-        self.pending.lock().journal = Some(Writes::new());
+        self.pending.lock().journal = Some(Journal::default());
     }
 
     /// The writes that have reached sled since the last call. They are those of whole entries.
     pub(crate) fn take_journal(&self) -> Writes {
-        self.pending
-            .lock()
-            .journal
-            .as_mut()
-            .map_or_default(std::mem::take)
+        let mut pending = self.pending.lock();
+        let journal = pending.journal.as_mut().map_or_default(std::mem::take);
+        journal.writes
+    }
+
+    /// At least the size of the keys and values that [`BufferedTree::take_journal`] would return.
+    pub(crate) fn journal_bytes(&self) -> usize {
+        let pending = self.pending.lock();
+        pending.journal.as_ref().map_or(0, |journal| journal.bytes)
     }
 
     pub(crate) fn stop_journal(&self) {
@@ -174,9 +185,10 @@ impl BufferedTree {
         self.chunks.write(&pending.writes)?;
 
         let written = std::mem::take(&mut pending.writes);
-        pending.bytes = 0;
+        let bytes = std::mem::take(&mut pending.bytes);
         if let Some(journal) = &mut pending.journal {
-            journal.extend(written);
+            journal.writes.extend(written);
+            journal.bytes += bytes;
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! Rewrites the sled database while entries are applied. sled 0.34.7 hardly ever shrinks its file.
 //!
-//! The records are copied in key order, a few at a time. After each step, the copy also gets all
-//! that sled has got since the step before. So the copy is exact once the last key is reached.
-//! Entries wait only for the last of these writes, and for the rename that switches databases.
+//! The records are copied in key order, a few at a time, while a journal collects all that sled gets
+//! meanwhile. The copy is exact once it has the last key, and then the journal. Entries wait only for
+//! the journal's last writes, and for the rename that switches databases.
 
 use std::path::Path;
 
@@ -76,7 +76,13 @@ impl Store {
                 .last_key_value()
                 .map(|(key, _)| [&key[..], &[0]].concat());
             copy.tree.write(writes)?;
-            replay_journal(&source, &copy)?;
+
+            // Each replay writes every chunk that it touches again. Frequent ones would leave as much
+            // garbage in the copy as the original has.
+            let is_journal_full = source.tree.journal_bytes() as u64 >= self.options.cache_bytes;
+            if is_journal_full || next_key.is_none() {
+                replay_journal(&source, &copy)?;
+            }
         }
 
         copy.check()?;

@@ -22,7 +22,7 @@ use super::writer::Writer;
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The size of sled's cache of pages, in bytes. sled may exceed it by the pages that were read
-    /// last.
+    /// last. A compaction keeps as many bytes of concurrent writes in memory.
     pub cache_bytes: u64,
     /// How many bytes of old values may be set aside while a snapshot is written. If there are
     /// more, the snapshot fails.

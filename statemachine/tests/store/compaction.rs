@@ -4,9 +4,10 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
+use holdfast_statemachine::store::Options;
 use holdfast_statemachine::{PoolKind, Store};
 
-use crate::fixture::{apply_all, entry, grant, open, put_pool, release};
+use crate::fixture::{apply_all, entry, grant, open, options, put_pool, release};
 
 const FILLED: u64 = 600;
 
@@ -113,4 +114,27 @@ fn a_compaction_that_gives_up_or_crashes_at_any_step_loses_nothing() {
         assert_eq!(Arc::new(open(&crashed)).check().unwrap(), store.meta());
         assert_eq!(count_databases(&crashed), 1);
     }
+}
+
+#[test]
+fn a_copy_is_exact_if_its_journal_overflows_at_each_step() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("state");
+    drop(open_filled(&dir));
+    let options = Options {
+        cache_bytes: 1024,
+        ..options()
+    };
+    let store = Arc::new(Store::open(&dir, options).unwrap().store);
+
+    let mut indexes = FILLED + 1..;
+    let is_complete = store.compact(|| {
+        for index in indexes.by_ref().take(30) {
+            churn(&store, index);
+        }
+        true
+    });
+
+    assert!(is_complete.unwrap());
+    assert_eq!(store.check().unwrap(), store.meta());
 }
