@@ -52,15 +52,18 @@ impl Watchlist {
         nodes: usize,
         needed: impl Iterator<Item = &'a Name>,
     ) {
-        self.watched = (nodes.max(agents.len()) > self.small_cluster).then(|| {
-            let holders = agents
-                .iter()
-                .filter(|(_, it)| it.may_hold.as_ref().is_some_and(|held| !held.is_empty()));
-            needed
-                .chain(holders.map(|(node, _)| node))
-                .cloned()
-                .collect()
-        });
+        if nodes.max(agents.len()) <= self.small_cluster {
+            self.watched = None;
+            return;
+        }
+
+        let mut watched: BTreeSet<Name> = needed.cloned().collect();
+        for (node, agent) in agents {
+            if agent.may_hold.as_ref().is_some_and(|held| !held.is_empty()) {
+                watched.insert(node.clone());
+            }
+        }
+        self.watched = Some(watched);
     }
 
     /// Starts a roll call if idle agents may have failed too, and returns whether it did.
@@ -80,25 +83,29 @@ impl Watchlist {
         {
             return false;
         }
-        let is_new_suspect = |it: &&Agent| {
-            it.is_active()
-                && it.suspicion_deadline(lease) <= now
+        // If all agents are watched, none is idle.
+        let Some(watched) = &self.watched else {
+            return false;
+        };
+
+        // The last roll call has already covered those that were silent before it.
+        let is_new_suspect = |agent: &&Agent| {
+            agent.is_active()
+                && agent.suspicion_deadline(lease) <= now
                 && self
                     .last_roll_call
-                    .is_none_or(|at| it.silent_since(lease) > at)
+                    .is_none_or(|at| agent.silent_since(lease) > at)
         };
-        let suspects: Vec<_> = self
-            .watched
-            .iter()
-            .flatten()
-            .filter_map(|node| agents.get(node))
-            .filter(is_new_suspect)
-            .collect();
-        let many = self.watched.as_ref().map_or(0, |all| all.len() / 20).max(2);
-        let begins = suspects.len() >= many || suspects.iter().any(|it| !it.is_awake());
-        if begins {
-            self.last_roll_call = Some(now);
+        let watched_agents = watched.iter().filter_map(|node| agents.get(node));
+        let suspects: Vec<&Agent> = watched_agents.filter(is_new_suspect).collect();
+
+        // A suspect that never woke up was idle when it failed, so other idle ones may have too.
+        let are_many = suspects.len() >= (watched.len() / 20).max(2);
+        if !are_many && suspects.iter().all(|agent| agent.is_awake()) {
+            return false;
         }
-        begins
+
+        self.last_roll_call = Some(now);
+        true
     }
 }

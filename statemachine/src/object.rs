@@ -165,12 +165,7 @@ impl ReservationId {
 
     /// The name of the StatefulSet. For an IPAMClaim, it is a name that no StatefulSet has.
     pub fn set_name(&self) -> &str {
-        match self.owner() {
-            ReservationOwner::StatefulSet(set)
-            | ReservationOwner::Network { set, .. }
-            | ReservationOwner::FloatingIps(set) => set,
-            ReservationOwner::IpamClaim(_) => &self.name,
-        }
+        self.owner().stateful_set().unwrap_or(&self.name)
     }
 
     /// The network that the reservation is on. Floating IPs are on none.

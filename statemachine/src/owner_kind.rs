@@ -44,6 +44,16 @@ impl<'a> ReservationOwner<'a> {
         }
     }
 
+    /// The name of the StatefulSet, unless an IPAMClaim is the owner.
+    pub fn stateful_set(self) -> Option<&'a str> {
+        match self {
+            ReservationOwner::StatefulSet(set)
+            | ReservationOwner::Network { set, .. }
+            | ReservationOwner::FloatingIps(set) => Some(set),
+            ReservationOwner::IpamClaim(_) => None,
+        }
+    }
+
     /// What tells a StatefulSet's secondary reservations apart.
     pub(crate) fn label(self) -> Option<&'a str> {
         match self {

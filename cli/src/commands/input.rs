@@ -13,6 +13,7 @@ use holdfast_raft::Limits;
 use holdfast_server::wire::{Invalid, answer, encode_command, parse_command};
 use holdfast_statemachine::command::{ObjectId, OwnerRef, PutSettings, RaiseRules, ReleaseGrant};
 use holdfast_statemachine::floating::Float;
+use holdfast_statemachine::owner_kind::ReservationOwner;
 use holdfast_statemachine::{Action, Command, Entry, Ledger, Name, Rejection, Source, rules};
 
 use super::output;
@@ -307,10 +308,11 @@ fn field_problem(action: &Action, field: &str, value: String, allowed: &str) -> 
 /// The object of a kind that is named `name` or `namespace/name`. A reservation's `@network` is not
 /// in the file.
 fn object_ref(kind: &str, name: &str) -> ObjectRef {
-    let name = name.split_once('@').map_or(name, |(set, _)| set);
     let (namespace, name) = name
         .split_once('/')
         .map_or((None, name), |(namespace, name)| (Some(namespace), name));
+    let name = ReservationOwner::parse(name).stateful_set().unwrap_or(name);
+
     ObjectRef {
         kind: kind.into(),
         namespace: namespace.map(Into::into),

@@ -6,6 +6,7 @@ use clap::Subcommand;
 use holdfast_api::v1::command::Action;
 use holdfast_api::{Client, v1};
 use holdfast_server::wire::words::counted;
+use holdfast_statemachine::owner_kind::ReservationOwner;
 
 use super::arguments::{ClientArguments, ReadOptions};
 use super::floating::{self, WithFloatingIps};
@@ -253,13 +254,13 @@ async fn find_network_reservations(
     reading: ReadOptions,
 ) -> Result<Vec<Namespaced>, Failure> {
     let (_, all) = fetch(client, &set.namespace, "", reading).await?;
-    let own = all
+    let is_own = |name: &str| ReservationOwner::parse(name).stateful_set() == Some(&set.name);
+    let own: Vec<Namespaced> = all
         .into_iter()
-        .filter(|it| it.name == set.name || it.name.split('@').next() == Some(&set.name));
-    let own: Vec<Namespaced> = own
-        .map(|it| Namespaced {
-            namespace: it.namespace,
-            name: it.name,
+        .filter(|reservation| reservation.name == set.name || is_own(&reservation.name))
+        .map(|reservation| Namespaced {
+            namespace: reservation.namespace,
+            name: reservation.name,
         })
         .collect();
     Ok(if own.is_empty() {

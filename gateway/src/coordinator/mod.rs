@@ -250,7 +250,7 @@ impl Coordinator {
                     self.handle_heartbeat(&node, *report, *extension, is_pod_running, now);
                 }
                 // The Node has that lease, even if its heartbeat has just been ignored.
-                if let Some(agent) = self.sessions.agents.get_mut(&node).filter(|_| is_renewed) {
+                if is_renewed && let Some(agent) = self.sessions.agents.get_mut(&node) {
                     agent.record_renewal(is_current, self.options.lease, now);
                 }
             }

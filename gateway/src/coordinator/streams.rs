@@ -9,6 +9,7 @@ use holdfast_api::v1;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::attachment::PutAgent;
 use ipnet::IpNet;
+use tracing::debug;
 
 use super::stream_state::Stream;
 use super::{Coordinator, LedgerCopy};
@@ -382,14 +383,28 @@ impl Coordinator {
     ) -> Option<StreamOutput> {
         let stream = self.streams.get_mut(node)?;
         let agent = self.sessions.agents.get(node)?;
-        let Some(until) = agent
-            .renewable_until(self.options.lease, now)
-            .filter(|_| self.sessions.watchlist.contains(node))
-        else {
-            return std::mem::take(&mut stream.is_delegated)
-                .then_some(StreamOutput::RevokeDelegation);
+
+        // The renewer checks only the time, so it must stop as soon as the coordinator would.
+        let is_watched = self.sessions.watchlist.contains(node);
+        let renewable_until = agent.renewable_until(self.options.lease, now);
+        let (true, Some(until)) = (is_watched, renewable_until) else {
+            if !stream.is_delegated {
+                return None;
+            }
+            debug!(%node, is_watched, "taking the lease back from the renewer");
+            stream.is_delegated = false;
+            return Some(StreamOutput::RevokeDelegation);
         };
-        let number = order.filter(|_| agent.has_assignments())?.number;
+
+        // A lease must not reach the agent before it knows which IPs are still its own.
+        if !agent.has_assignments() {
+            return None;
+        }
+        let number = order?.number;
+
+        if !stream.is_delegated {
+            debug!(%node, "delegating the lease to the renewer");
+        }
         stream.is_delegated = true;
         Some(StreamOutput::Delegate { until, number })
     }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_statemachine::session::{Session, SessionState};
+use tracing::debug;
 
 use super::Agent;
 use crate::long_lease::is_floating;
@@ -75,7 +76,11 @@ impl Agent {
         // The ledger must be able to list the IPs, and the operator limits how long they stay.
         let is_within_limits =
             may_hold.len() <= Session::HOLDS_MAX && last_lease <= options.restart_lease;
-        if !is_within_limits || !self.is_ready_to_restart(may_hold) {
+        let is_ready = self.is_ready_to_restart(may_hold);
+        if !is_within_limits || !is_ready {
+            if self.state() != Some(&SessionState::Withdrawn) {
+                debug!(is_within_limits, is_ready, ?last_lease, ips = ?may_hold, "granting no restart lease");
+            }
             return (SessionState::Withdrawn, options.lease);
         }
 

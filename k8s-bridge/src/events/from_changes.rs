@@ -64,12 +64,10 @@ pub fn from_changes(
     let mut events = all.others;
     for (id, set) in all.sets {
         let before = events.len();
-        push_set_events(&Key::stateful_set(&id), set, &mut events);
-        for event in &mut events[before..] {
-            if let Some(label) = id.label() {
+        push_set_events(&id, set, &mut events);
+        if let Some(label) = id.label() {
+            for event in &mut events[before..] {
                 event.note = format!("network {label}: {}", event.note);
-            } else if id.claim_name().is_some() {
-                event.note = event.note.replace(" for ordinal 0", "");
             }
         }
     }
@@ -266,7 +264,7 @@ fn join_reasons(waiting: &[Waiting]) -> String {
         .join("; ")
 }
 
-fn push_set_events(about: &Key, set: SetChanges, events: &mut Vec<Event>) {
+fn push_set_events(id: &ReservationId, set: SetChanges, events: &mut Vec<Event>) {
     let SetChanges {
         granted,
         regained,
@@ -275,6 +273,9 @@ fn push_set_events(about: &Key, set: SetChanges, events: &mut Vec<Event>) {
         waits: waiting,
         is_met,
     } = set;
+    let about = Key::stateful_set(id);
+    let has_ordinals = id.claim_name().is_none();
+    let format_blocks = |held| format_blocks(held, has_ordinals);
     let mut add = |reason, note| events.push(Event::new(about.clone(), "".into(), reason, note));
 
     let moved = !superseded.is_empty() || !regained.is_empty();
@@ -316,8 +317,8 @@ fn push_set_events(about: &Key, set: SetChanges, events: &mut Vec<Event>) {
     }
 }
 
-/// `10.0.0.2-6 of IPPool web for ordinals 0-4; ...`
-fn format_blocks(mut held: Vec<OrdinalAddress>) -> String {
+/// `10.0.0.2-6 from IPPool web for ordinals 0-4; ...`. An IPAMClaim has no ordinals to name.
+fn format_blocks(mut held: Vec<OrdinalAddress>, has_ordinals: bool) -> String {
     held.sort_unstable();
     let mut blocks: Vec<(OrdinalAddress, OrdinalAddress)> = Vec::new();
     for one in held {
@@ -330,7 +331,7 @@ fn format_blocks(mut held: Vec<OrdinalAddress>) -> String {
     let mut text: Vec<String> = blocks
         .into_iter()
         .take(BLOCKS_MAX)
-        .map(|(first, last)| format_block(&first, &last))
+        .map(|(first, last)| format_block(&first, &last, has_ordinals))
         .collect();
     if more > 0 {
         text.push(format!("and {more} more"));
@@ -344,7 +345,14 @@ fn is_consecutive(last: &OrdinalAddress, next: &OrdinalAddress) -> bool {
         && last.2.checked_add(1) == Some(next.2)
 }
 
-fn format_block((pool, first, from): &OrdinalAddress, (_, last, to): &OrdinalAddress) -> String {
+fn format_block(
+    (pool, first, from): &OrdinalAddress,
+    (_, last, to): &OrdinalAddress,
+    has_ordinals: bool,
+) -> String {
+    if !has_ordinals {
+        return format!("{first} from {pool}");
+    }
     if first == last {
         return format!("{first} from {pool} for ordinal {from}");
     }

@@ -303,7 +303,7 @@ impl Ledger {
             let kept = items
                 .iter()
                 .any(|(after, kept)| *kept && after.pool == item.pool);
-            if let Some(address) = item.granted().filter(|_| !kept) {
+            if !kept && let Some(address) = item.granted() {
                 self.release_egress_ip(address);
             }
         }
@@ -341,7 +341,7 @@ impl Ledger {
                 continue;
             }
             if serve {
-                let was_chosen = item.chosen.filter(|_| !*kept);
+                let was_chosen = if *kept { None } else { item.chosen };
                 let waiting = self.allocate_egress_item(&put.name, position, was_chosen);
                 let why = waiting.as_ref().and_then(ConflictReason::from_waiting);
                 unmet.extend(item.asked.or(was_chosen).zip(why));
@@ -450,18 +450,14 @@ impl Ledger {
         item: &EgressItemRow,
         was_chosen: Option<IpAddr>,
     ) -> Result<(PoolId, IpAddr), Waiting> {
-        let pool = item
-            .pool
-            .as_ref()
-            .map(external_pool_id)
-            .into_iter()
-            .collect::<Vec<_>>();
-        let known = pool
-            .iter()
-            .all(|pool| self.tables().pools().contains_key(pool));
-        let Some(first) = pool.first().filter(|_| known).cloned() else {
-            return Err(Waiting::UnknownPool { pools: pool });
+        let Some(first) = item.pool.as_ref().map(external_pool_id) else {
+            return Err(Waiting::UnknownPool { pools: Vec::new() });
         };
+        let pool = vec![first.clone()];
+        if !self.tables().pools().contains_key(&first) {
+            return Err(Waiting::UnknownPool { pools: pool });
+        }
+
         let owner = OwnerKey::Egress(name.clone());
         if let Some(address) = item.asked.or(was_chosen) {
             if !self.is_in_effective_ranges(&first, address) {

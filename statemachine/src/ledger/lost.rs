@@ -144,11 +144,11 @@ impl Ledger {
         attach: &Attach,
         address: IpAddr,
     ) -> Result<(), Rejection> {
-        let row = self
-            .tables()
-            .lost()
-            .get(&address)
-            .filter(|_| rules::waits_for_lost_pods(self.now.rules));
+        if !rules::waits_for_lost_pods(self.now.rules) {
+            return Ok(());
+        }
+
+        let row = self.tables().lost().get(&address);
         let mut pods = row.into_iter().flat_map(|row| &row.pods);
 
         match pods.find(|lost| lost.pod.uid != attach.pod.uid) {
@@ -190,7 +190,11 @@ impl Ledger {
         let cool_down = spec.map_or(0, |spec| spec.cool_down);
         let strict = spec.is_some_and(|spec| spec.strict);
         let since = self.now.time;
-        let until = (kept.is_some() && cool_down > 0).then(|| since.saturating_add(cool_down));
+        let until = if kept.is_some() && cool_down > 0 {
+            Some(since.saturating_add(cool_down))
+        } else {
+            None
+        };
 
         let stamp = self.emit(Event::PodsEnded {
             address,

@@ -34,7 +34,11 @@ impl Ledger {
         pools: &[PoolId],
         requested: Option<IpAddr>,
     ) -> Option<(PoolId, IpAddr)> {
-        let tenant = claimant.tenant.filter(|_| claimant.holder.is_floating())?;
+        // Only floating IPs are quarantined, and only for a Namespace.
+        if !claimant.holder.is_floating() {
+            return None;
+        }
+        let tenant = claimant.tenant?;
         let owner = OwnerKey::from_holder(claimant.holder);
 
         let find_in = |pool: &PoolId| {

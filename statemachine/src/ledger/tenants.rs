@@ -56,10 +56,13 @@ impl Ledger {
                 selector: tenants.namespaces.to_string().into(),
             });
         }
+
         let quota = tenants.quota?;
+        if self.derived().shares.remaining_quota(&pool, &namespace) >= needed.into() {
+            return None;
+        }
         let held = self.derived().shares.held(&pool, &namespace);
-        let is_over = self.derived().shares.remaining_quota(&pool, &namespace) < needed.into();
-        is_over.then_some(Barred::OverQuota {
+        Some(Barred::OverQuota {
             pool,
             namespace,
             quota,

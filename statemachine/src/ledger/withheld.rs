@@ -89,9 +89,16 @@ impl Ledger {
         owner: &OwnerKey,
     ) -> Option<Withheld> {
         let space = self.spaces().free_space_containing(address)?;
-        let is_refused =
-            space.is_withheld(address) && !space.is_closed(address) && !self.is_adopting();
-        is_refused.then(|| self.find_withheld_from(address, owner))?
+        if !space.is_withheld(address) {
+            return None;
+        }
+
+        // A closed address is left only to its previous owner, and adoption records what is in use
+        // already.
+        if space.is_closed(address) || self.is_adopting() {
+            return None;
+        }
+        self.find_withheld_from(address, owner)
     }
 
     /// The first object that names an address, and not on behalf of this owner: R25.17.
@@ -163,7 +170,10 @@ impl Ledger {
         let is_in_own_quarantine = space.is_some_and(|space| space.is_closed(address))
             && matches!(owner, OwnerKey::Reservation(id) if self.is_quarantined_for(address, &id.namespace));
 
-        (!is_admitted && !is_in_own_quarantine).then(|| Condition::Address {
+        if is_admitted || is_in_own_quarantine {
+            return None;
+        }
+        Some(Condition::Address {
             pools: pools.to_vec(),
             address,
         })
