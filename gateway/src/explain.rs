@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use holdfast_api::ports::{SHARED_BLOCK, SourcePorts};
 use holdfast_api::v1;
-use holdfast_gateway_core::{Cluster, IpOwner, IpState};
+use holdfast_gateway_core::{Cluster, HostingState, IpOwner};
 use holdfast_k8s_objects::steering::Balance;
 use holdfast_k8s_selection::{FLOATING_PLACEHOLDER, PodSelection};
 use holdfast_statemachine::{Name, PoolKind};
@@ -301,26 +301,26 @@ impl Explainer<'_> {
         rule: RuleState,
     ) -> String {
         match self.states.find_state(IpOwner::parse(egress), source) {
-            Some(IpState::Hosted(host))
+            Some(HostingState::Hosted(host))
                 if self.find_rule_state(host, address) == RuleState::Pending =>
             {
                 format!("Node {host} has not confirmed its rule for this Pod yet.")
             }
-            Some(IpState::Hosted(_)) if rule == RuleState::Unknown => {
+            Some(HostingState::Hosted(_)) if rule == RuleState::Unknown => {
                 format!(
                     "The agent on Node {node} has not confirmed that it applies SNAT to {source}."
                 )
             }
-            Some(IpState::Hosted(_)) => {
+            Some(HostingState::Hosted(_)) => {
                 format!(
                     "SNAT to {source} on Node {egress_node}.{}",
                     self.explain_balance(egress, node, egress_node)
                 )
             }
-            Some(IpState::Impaired(_, cause)) => {
+            Some(HostingState::Impaired(_, cause)) => {
                 format!("SNAT to {source}, but traffic may be lost: {cause}.")
             }
-            Some(IpState::Unplaced) | None => {
+            Some(HostingState::Unplaced) | None => {
                 format!("Traffic is dropped: {source} is not assigned to a Node.")
             }
             Some(state) => format!("Traffic is dropped for now: {}.", state.explain(source)),

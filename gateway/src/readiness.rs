@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::gateway::digest_mapping;
-use holdfast_gateway_core::{IpCause, IpState, TargetPod};
+use holdfast_gateway_core::{HostingState, IpCause, TargetPod};
 use holdfast_statemachine::{Name, Revision};
 use tracing::debug;
 
@@ -172,8 +172,8 @@ impl Readiness {
         &mut self,
         floating: &FloatingMap,
         mut evidence: Evidence<'_>,
-        states: Vec<IpState>,
-    ) -> Vec<(IpState, Option<TargetPod>)> {
+        states: Vec<HostingState>,
+    ) -> Vec<(HostingState, Option<TargetPod>)> {
         let previous = std::mem::take(&mut self.known);
         self.awaits_probes = false;
 
@@ -199,12 +199,12 @@ impl Readiness {
         target: &Target,
         before: Option<Knowledge>,
         evidence: &mut Evidence<'a>,
-        mut state: IpState,
-    ) -> (IpState, TargetPod) {
+        mut state: HostingState,
+    ) -> (HostingState, TargetPod) {
         let node = &target.node;
 
         let mut known = None;
-        if let IpState::Hosted(host) = &state {
+        if let HostingState::Hosted(host) = &state {
             // After a restore, an IP may stay on its previous Node for a while.
             let proof = if host == node {
                 evidence.check_proof(item, target)
@@ -226,7 +226,7 @@ impl Readiness {
             && matches!(item.place, Place::On(_))
             && evidence.is_node_dead(node)
         {
-            state = IpState::Blocked(IpCause::NodeDead(node.clone()));
+            state = HostingState::Blocked(IpCause::NodeDead(node.clone()));
             known = None;
         }
         if let Some(known) = known {
@@ -237,7 +237,7 @@ impl Readiness {
             uid: target.uid.clone(),
             ip: target.pod_ip,
             lacks_evidence: known == Some(Knowledge::Inherited),
-            lacks_interface: matches!(state, IpState::Impaired(..))
+            lacks_interface: matches!(state, HostingState::Impaired(..))
                 && evidence.is_pod_interface_missing(item.address, node),
         };
         (state, pod)
@@ -255,12 +255,12 @@ fn update_knowledge(before: Option<Knowledge>, proof: Result<(), Gap>) -> Option
     }
 }
 
-fn describe_gap(gap: Gap, node: &Name) -> IpState {
+fn describe_gap(gap: Gap, node: &Name) -> HostingState {
     let node = node.clone();
     match gap {
-        Gap::NotMapped | Gap::Probing => IpState::Configuring(node),
-        Gap::NoReport => IpState::Waiting(node, IpCause::NoReport),
-        Gap::AwaitsOtherNodes => IpState::Waiting(node, IpCause::AwaitsOtherProbes),
-        Gap::GatewaySilent => IpState::Waiting(node, IpCause::GatewaySilent),
+        Gap::NotMapped | Gap::Probing => HostingState::Configuring(node),
+        Gap::NoReport => HostingState::Waiting(node, IpCause::NoReport),
+        Gap::AwaitsOtherNodes => HostingState::Waiting(node, IpCause::AwaitsOtherProbes),
+        Gap::GatewaySilent => HostingState::Waiting(node, IpCause::GatewaySilent),
     }
 }

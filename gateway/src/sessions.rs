@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
-use holdfast_gateway_core::IpState;
+use holdfast_gateway_core::HostingState;
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::{PutSessions, Session, SessionState, name_long_lease};
 use tracing::debug;
@@ -357,10 +357,15 @@ impl Sessions {
 
     /// Updates the watchlist after [`Sessions::assign_ips`], and requests heartbeats from the idle
     /// agents on it.
-    pub fn update_watchlist(&mut self, placements: &Placements, states: &[IpState], now: Instant) {
+    pub fn update_watchlist(
+        &mut self,
+        placements: &Placements,
+        states: &[HostingState],
+        now: Instant,
+    ) {
         let placed = placements.list_placed().map(|(_, node)| node);
         let needed = placed
-            .chain(states.iter().filter_map(IpState::node))
+            .chain(states.iter().filter_map(HostingState::node))
             .chain(self.witnesses.members());
         self.watchlist
             .update(&self.agents, placements.nodes.len(), needed);

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::{timestamp, v1};
-use holdfast_gateway_core::{IpOwner, IpState, IpStatus, TargetPod, TrafficFault};
+use holdfast_gateway_core::{HostingState, IpOwner, IpStatus, TargetPod, TrafficFault};
 use holdfast_statemachine::session::SessionState;
 use holdfast_statemachine::{Millis, Name};
 use tracing::{debug, info, warn};
@@ -35,7 +35,7 @@ pub struct AddressStates {
 
 #[derive(Clone, PartialEq)]
 struct AddressStatus {
-    state: IpState,
+    state: HostingState,
     pod: Option<TargetPod>,
     instant: Instant,
     time: Millis,
@@ -93,10 +93,10 @@ impl AddressStatus {
 impl AddressStates {
     /// Remembers the IPs whose time of transition is later than their placement. Call it until the
     /// first update.
-    pub fn record_interruptions(&mut self, placements: &Placements, states: &[IpState]) {
+    pub fn record_interruptions(&mut self, placements: &Placements, states: &[HostingState]) {
         let all = placements.addresses.iter().zip(states);
         self.interrupted.extend(
-            all.filter(|(_, state)| matches!(state, IpState::Configuring(_)))
+            all.filter(|(_, state)| matches!(state, HostingState::Configuring(_)))
                 .map(|(item, _)| item.address),
         );
     }
@@ -109,7 +109,7 @@ impl AddressStates {
         sessions: &Sessions,
         placements: &Placements,
         traffic: &Traffic,
-        states: Vec<(IpState, Option<TargetPod>)>,
+        states: Vec<(HostingState, Option<TargetPod>)>,
     ) -> Option<Output> {
         let of_sessions: Vec<_> = sessions
             .agents
@@ -141,7 +141,7 @@ impl AddressStates {
             );
 
             entry.set_faults(item, traffic, turn.wall_clock);
-            let is_unplaced = entry.state == IpState::Unplaced;
+            let is_unplaced = entry.state == HostingState::Unplaced;
             entry.withdrawals = if is_unplaced {
                 describe_withdrawals(item, placements, &withdrawn)
             } else {
@@ -169,7 +169,7 @@ impl AddressStates {
         &self,
         item: &Item,
         before: Option<&AddressStatus>,
-        state: IpState,
+        state: HostingState,
         pod: Option<TargetPod>,
         metrics: &Metrics,
         turn: Turn,
@@ -183,7 +183,7 @@ impl AddressStates {
 
         // A new leader knows only the time of the placement.
         let is_inherited = self.all.is_none() && !self.interrupted.contains(&item.address);
-        if !(is_inherited && matches!(state, IpState::Hosted(_))) {
+        if !(is_inherited && matches!(state, HostingState::Hosted(_))) {
             log_transition(item, before, &state, pod.as_ref(), turn.now);
         }
         if let Some(before) = before
@@ -230,7 +230,7 @@ impl AddressStates {
         hosts.collect()
     }
 
-    pub fn find_state(&self, owner: IpOwner, address: IpAddr) -> Option<&IpState> {
+    pub fn find_state(&self, owner: IpOwner, address: IpAddr) -> Option<&HostingState> {
         Some(&self.all.as_ref()?.get(&(owner, address))?.state)
     }
 
@@ -312,20 +312,22 @@ impl AddressStates {
     }
 }
 
-fn name_gauge(state: &IpState) -> &'static str {
+fn name_gauge(state: &HostingState) -> &'static str {
     match state {
-        IpState::Hosted(_) => "realised",
-        IpState::Unplaced => "unplaced",
-        IpState::Waiting(..) | IpState::Configuring(_) => "pending",
-        IpState::Blocked(_) | IpState::Failed(..) | IpState::Impaired(..) => "blocked",
+        HostingState::Hosted(_) => "realised",
+        HostingState::Unplaced => "unplaced",
+        HostingState::Waiting(..) | HostingState::Configuring(_) => "pending",
+        HostingState::Blocked(_) | HostingState::Failed(..) | HostingState::Impaired(..) => {
+            "blocked"
+        }
     }
 }
 
 /// The step of a move that a transition ends.
-fn name_step(before: &IpState, now: &IpState) -> Option<&'static str> {
+fn name_step(before: &HostingState, now: &HostingState) -> Option<&'static str> {
     match (before, now) {
-        (IpState::Waiting(..), IpState::Configuring(_)) => Some("release"),
-        (IpState::Configuring(_), IpState::Hosted(_)) => Some("take"),
+        (HostingState::Waiting(..), HostingState::Configuring(_)) => Some("release"),
+        (HostingState::Configuring(_), HostingState::Hosted(_)) => Some("take"),
         _ => None,
     }
 }
@@ -335,7 +337,7 @@ fn name_step(before: &IpState, now: &IpState) -> Option<&'static str> {
 fn log_transition(
     item: &Item,
     before: Option<&AddressStatus>,
-    state: &IpState,
+    state: &HostingState,
     pod: Option<&TargetPod>,
     now: Instant,
 ) {
@@ -358,23 +360,23 @@ fn log_transition(
     let is_waiting_for_pod = pod.is_some_and(|pod| pod.ip.is_none() || pod.lacks_interface);
 
     match state {
-        IpState::Unplaced => info!(egress, %address, from, "the {kind} has no Node"),
-        IpState::Waiting(to, cause) => {
+        HostingState::Unplaced => info!(egress, %address, from, "the {kind} has no Node"),
+        HostingState::Waiting(to, cause) => {
             info!(egress, %address, from, %to, why = cause.to_string(), after_ms, "the {kind} waits");
         }
-        IpState::Configuring(to) => {
+        HostingState::Configuring(to) => {
             info!(egress, %address, from, %to, after_ms, "assigned the {kind}");
         }
-        IpState::Hosted(to) => {
+        HostingState::Hosted(to) => {
             info!(egress, %address, from, %to, after_ms, down_ms, "the {kind} is hosted");
         }
-        IpState::Blocked(cause) | IpState::Failed(_, cause) => {
+        HostingState::Blocked(cause) | HostingState::Failed(_, cause) => {
             warn!(egress, %address, from, why = cause.to_string(), "the {kind} cannot be hosted");
         }
-        IpState::Impaired(node, cause) if is_waiting_for_pod => {
+        HostingState::Impaired(node, cause) if is_waiting_for_pod => {
             debug!(egress, %address, %node, why = cause.to_string(), "the {kind} waits for its Pod");
         }
-        IpState::Impaired(node, cause) => {
+        HostingState::Impaired(node, cause) => {
             warn!(egress, %address, %node, why = cause.to_string(), "the {kind} may pass no traffic");
         }
     }

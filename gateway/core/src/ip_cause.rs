@@ -7,7 +7,7 @@ use holdfast_statemachine::{Name, PoolId};
 
 /// Why an IP is not hosted, or passes no traffic.
 ///
-/// The text is a clause that continues [`IpState::explain`](crate::IpState::explain), so *it* is
+/// The text is a clause that continues [`HostingState::explain`](crate::HostingState::explain), so *it* is
 /// the IP, and *its agent* is that of the state's Node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe them")]

@@ -20,7 +20,7 @@ pub type OwnerStatuses = BTreeMap<IpAddr, IpStatus>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IpStatus {
     /// Where the IP is hosted, or why it does not work.
-    pub state: IpState,
+    pub state: HostingState,
     /// The time of the last change, in milliseconds since the Unix epoch.
     pub since: Millis,
     /// The Pod to which the state of a floating IP applies. For any other, it proves nothing.
@@ -47,7 +47,7 @@ pub struct TargetPod {
 
 /// How far an IP has come on its way to a Node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum IpState {
+pub enum HostingState {
     /// The ledger has no Node for it, and explains why.
     Unplaced,
     /// No Node gets it until an operator acts.
@@ -64,23 +64,23 @@ pub enum IpState {
     Impaired(Name, IpCause),
 }
 
-impl IpState {
+impl HostingState {
     /// The Node to which its traffic is sent. That Node drops the traffic until it hosts the IP.
     pub fn node(&self) -> Option<&Name> {
         match self {
-            IpState::Waiting(node, _)
-            | IpState::Configuring(node)
-            | IpState::Failed(node, _)
-            | IpState::Hosted(node)
-            | IpState::Impaired(node, _) => Some(node),
-            IpState::Unplaced | IpState::Blocked(_) => None,
+            HostingState::Waiting(node, _)
+            | HostingState::Configuring(node)
+            | HostingState::Failed(node, _)
+            | HostingState::Hosted(node)
+            | HostingState::Impaired(node, _) => Some(node),
+            HostingState::Unplaced | HostingState::Blocked(_) => None,
         }
     }
 
     /// The Node that hosts it.
     pub fn host(&self) -> Option<&Name> {
         match self {
-            IpState::Hosted(node) | IpState::Impaired(node, _) => Some(node),
+            HostingState::Hosted(node) | HostingState::Impaired(node, _) => Some(node),
             _ => None,
         }
     }
@@ -88,14 +88,14 @@ impl IpState {
     /// Why the IP does not work, as a whole clause. It is empty for `Hosted` and `Unplaced`.
     pub fn explain(&self, address: IpAddr) -> String {
         match self {
-            IpState::Unplaced | IpState::Hosted(_) => String::new(),
-            IpState::Waiting(node, cause) => {
+            HostingState::Unplaced | HostingState::Hosted(_) => String::new(),
+            HostingState::Waiting(node, cause) => {
                 format!("{address} is assigned to Node {node}, but {cause}")
             }
-            IpState::Configuring(node) => format!("Node {node} is configuring {address}"),
-            IpState::Blocked(cause) | IpState::Failed(_, cause) | IpState::Impaired(_, cause) => {
-                cause.to_string()
-            }
+            HostingState::Configuring(node) => format!("Node {node} is configuring {address}"),
+            HostingState::Blocked(cause)
+            | HostingState::Failed(_, cause)
+            | HostingState::Impaired(_, cause) => cause.to_string(),
         }
     }
 }

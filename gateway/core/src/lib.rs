@@ -27,7 +27,7 @@ pub use bandwidth::{bandwidth, steering};
 pub use cluster::{Cluster, ClusterNode};
 pub use ip_cause::IpCause;
 pub use ip_owner::IpOwner;
-pub use ip_status::{IpState, IpStatus, IpStatuses, OwnerStatuses, TargetPod};
+pub use ip_status::{HostingState, IpStatus, IpStatuses, OwnerStatuses, TargetPod};
 pub use kubernetes_view::{BgpConflicts, KubernetesView, NotListed, Notice, Update};
 pub use speaker_config::{BgpPeer, Password, SpeakerConfig};
 pub use traffic_fault::TrafficFault;

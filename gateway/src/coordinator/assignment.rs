@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use holdfast_api::v1;
-use holdfast_gateway_core::{IpCause, IpOwner, IpState};
+use holdfast_gateway_core::{HostingState, IpCause, IpOwner};
 use holdfast_k8s_selection::PodSelection;
 use holdfast_statemachine::Name;
 use tracing::debug;
@@ -46,7 +46,7 @@ impl Coordinator {
         self.publish_states(states, turn);
     }
 
-    fn update_route_sources(&mut self, states: &[IpState]) {
+    fn update_route_sources(&mut self, states: &[HostingState]) {
         let mut sources = Sources::new();
         let mut failed = Vec::new();
         for (item, state) in self.placements.addresses.iter().zip(states) {
@@ -55,7 +55,7 @@ impl Coordinator {
                 continue;
             };
 
-            let has_failed = matches!(state, IpState::Failed(..));
+            let has_failed = matches!(state, HostingState::Failed(..));
             let exit = state.node().map(|node| Exit {
                 address: item.address,
                 node: node.clone(),
@@ -90,14 +90,14 @@ impl Coordinator {
         assigned.unwrap_or(&item.assignment).epoch
     }
 
-    fn publish_states(&mut self, mut states: Vec<IpState>, turn: Turn) {
+    fn publish_states(&mut self, mut states: Vec<HostingState>, turn: Turn) {
         let faulty = self.health.cut_off_nodes(turn.now);
         for (item, state) in self.placements.addresses.iter().zip(&mut states) {
-            let IpState::Hosted(node) = state else {
+            let HostingState::Hosted(node) = state else {
                 continue;
             };
             if let Some(cause) = self.find_fault(item, node, &faulty, turn.now) {
-                *state = IpState::Impaired(node.clone(), cause);
+                *state = HostingState::Impaired(node.clone(), cause);
             }
         }
 

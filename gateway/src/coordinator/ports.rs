@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::v1;
-use holdfast_gateway_core::{IpOwner, IpState};
+use holdfast_gateway_core::{HostingState, IpOwner};
 use holdfast_statemachine::ports::PutPorts;
 use holdfast_statemachine::{Action, Ledger, Name, rules};
 
@@ -49,7 +49,7 @@ impl Coordinator {
         steering.is_some_and(|steering| steering.keeps_ports)
     }
 
-    pub(super) fn follow_port_hosts(&mut self, states: &[IpState], now: Instant) {
+    pub(super) fn follow_port_hosts(&mut self, states: &[HostingState], now: Instant) {
         // COMPAT(0.7.0): that agent ignores certificates.
         let is_old = |node: &Name| self.streams.get(node).is_some_and(|it| !it.has_version);
 

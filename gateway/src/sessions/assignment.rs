@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use holdfast_api::v1;
-use holdfast_gateway_core::{IpCause, IpOwner, IpState};
+use holdfast_gateway_core::{HostingState, IpCause, IpOwner};
 use holdfast_statemachine::Name;
 use holdfast_statemachine::session::SessionState;
 use tracing::{debug, debug_span};
@@ -64,16 +64,19 @@ fn check_floating_host<'a>(
     address: IpAddr,
     node: &Name,
     agent: Option<&'a Agent>,
-) -> Result<&'a Agent, IpState> {
+) -> Result<&'a Agent, HostingState> {
     let node = node.clone();
     match agent {
-        Some(agent) if agent.ignores_floating_ips => {
-            Err(IpState::Blocked(IpCause::AgentIgnoresFloatingIps(node)))
-        }
+        Some(agent) if agent.ignores_floating_ips => Err(HostingState::Blocked(
+            IpCause::AgentIgnoresFloatingIps(node),
+        )),
         Some(agent) if agent.may_host_ips() || agent.keeps_floating_ips() => Ok(agent),
         Some(agent) if !agent.error.is_empty() => {
             let error = agent.error.clone();
-            Err(IpState::Blocked(IpCause::AgentWithdrawn { node, error }))
+            Err(HostingState::Blocked(IpCause::AgentWithdrawn {
+                node,
+                error,
+            }))
         }
         Some(agent) if !agent.is_leased() && agent.long_lease.holds(address) => {
             let cause = IpCause::OnlyLongLease {
@@ -81,18 +84,18 @@ fn check_floating_host<'a>(
                 node: node.clone(),
                 seconds: agent.long_lease.length().as_secs(),
             };
-            Err(IpState::Impaired(node, cause))
+            Err(HostingState::Impaired(node, cause))
         }
         Some(agent) if agent.long_lease.may_hold_unknown_ips() => {
-            Err(IpState::Waiting(node, IpCause::NoAgentSinceRestore))
+            Err(HostingState::Waiting(node, IpCause::NoAgentSinceRestore))
         }
-        _ => Err(IpState::Waiting(node, IpCause::NoAgent)),
+        _ => Err(HostingState::Waiting(node, IpCause::NoAgent)),
     }
 }
 
 impl Sessions {
     /// Assigns the egress IPs to the agents. Returns the state of each.
-    pub fn assign_ips(&mut self, placements: &Placements, now: Instant) -> Vec<IpState> {
+    pub fn assign_ips(&mut self, placements: &Placements, now: Instant) -> Vec<HostingState> {
         let holders = self.list_holders();
         self.begin_moves(placements, &holders, now);
 
@@ -222,7 +225,7 @@ impl Sessions {
     fn advance_moves(
         &mut self,
         placements: &Placements,
-        states: &[IpState],
+        states: &[HostingState],
         decisions: &mut Decisions,
         now: Instant,
     ) {
@@ -237,7 +240,7 @@ impl Sessions {
 
             if let Some(cause) = decisions.delayed.remove(&item.address) {
                 self.moves.record_blocker(item.address, cause, now);
-            } else if matches!(state, IpState::Hosted(node) if node == next) {
+            } else if matches!(state, HostingState::Hosted(node) if node == next) {
                 self.moves.finish(item.address);
             } else if assignment.is_some() {
                 self.moves.record_assignment(item.address);
@@ -245,7 +248,7 @@ impl Sessions {
         }
     }
 
-    fn assign_ip(&self, item: &Item, inputs: &Inputs, decisions: &mut Decisions) -> IpState {
+    fn assign_ip(&self, item: &Item, inputs: &Inputs, decisions: &mut Decisions) -> HostingState {
         let _span =
             debug_span!("placement", egress = %item.owner, address = %item.address).entered();
 
@@ -309,7 +312,7 @@ impl Sessions {
                 .find(|holder| *holder != node);
             if let Some(cause) = self.find_assignment_blocker(item, node, other_holder, inputs) {
                 debug!(%node, why = cause.to_string(), "delaying the assignment");
-                return IpState::Waiting(node.clone(), cause);
+                return HostingState::Waiting(node.clone(), cause);
             }
             debug!(%node, epoch = item.assignment.epoch, "assigning the IP");
         }
@@ -436,11 +439,11 @@ impl Sessions {
         address: IpAddr,
         node: &Name,
         reported: Option<&v1::CarriedAddress>,
-    ) -> IpState {
+    ) -> HostingState {
         match (reported, self.explain_silence(node)) {
-            (Some(report), None) if report.realised => IpState::Hosted(node.clone()),
+            (Some(report), None) if report.realised => HostingState::Hosted(node.clone()),
             (Some(report), Some(cause)) if report.realised => {
-                IpState::Impaired(node.clone(), cause)
+                HostingState::Impaired(node.clone(), cause)
             }
             (Some(report), _) if !report.obstacle.is_empty() => {
                 let cause = IpCause::AgentFailed {
@@ -448,9 +451,9 @@ impl Sessions {
                     node: node.clone(),
                     error: report.obstacle.clone(),
                 };
-                IpState::Failed(node.clone(), cause)
+                HostingState::Failed(node.clone(), cause)
             }
-            _ => IpState::Configuring(node.clone()),
+            _ => HostingState::Configuring(node.clone()),
         }
     }
 
@@ -513,11 +516,11 @@ impl Sessions {
         item: &'a Item,
         placements: &Placements,
         listings: &Listings<'a>,
-    ) -> Result<(&'a Name, &'a Agent), IpState> {
+    ) -> Result<(&'a Name, &'a Agent), HostingState> {
         let address = item.address;
         match &item.place {
-            Place::Nowhere => Err(IpState::Unplaced),
-            Place::Refused(cause) => Err(IpState::Blocked(cause.clone())),
+            Place::Nowhere => Err(HostingState::Unplaced),
+            Place::Refused(cause) => Err(HostingState::Blocked(cause.clone())),
             Place::On(node) => match self.agents.get(node) {
                 agent if item.is_floating() => {
                     Ok((node, check_floating_host(address, node, agent)?))
@@ -525,13 +528,16 @@ impl Sessions {
                 Some(agent) if agent.may_host_ips() => Ok((node, agent)),
                 Some(agent) if agent.state() == Some(&SessionState::Vanished) => {
                     let node = node.clone();
-                    Err(IpState::Blocked(IpCause::AgentVanished { address, node }))
+                    Err(HostingState::Blocked(IpCause::AgentVanished {
+                        address,
+                        node,
+                    }))
                 }
-                _ => Err(IpState::Waiting(node.clone(), IpCause::NoHostingAgent)),
+                _ => Err(HostingState::Waiting(node.clone(), IpCause::NoHostingAgent)),
             },
             Place::Static(eligible) => {
                 Sessions::find_static_host(address, eligible, placements, listings)
-                    .map_err(IpState::Blocked)
+                    .map_err(HostingState::Blocked)
             }
         }
     }

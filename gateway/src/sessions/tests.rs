@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use holdfast_api::v1;
-use holdfast_gateway_core::{IpOwner, IpState};
+use holdfast_gateway_core::{HostingState, IpOwner};
 use holdfast_statemachine::session::{Liveness, Session, SessionState};
 use holdfast_statemachine::witness::{Witness, WitnessSet, Witnesses};
 
@@ -163,13 +163,13 @@ fn no_ip_is_assigned_while_a_possible_holder_has_not_reported() {
     report(&mut sessions, "b", now);
     assert!(matches!(
         sessions.assign_ips(&placements(), now)[..],
-        [IpState::Waiting(..)]
+        [HostingState::Waiting(..)]
     ));
 
     report(&mut sessions, "a", now);
     assert_eq!(
         sessions.assign_ips(&placements(), now),
-        [IpState::Configuring("b".into())]
+        [HostingState::Configuring("b".into())]
     );
 }
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use holdfast_gateway_core::IpState;
+use holdfast_gateway_core::HostingState;
 
 /// Why a Pod lacks a floating IP that works.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,13 +42,22 @@ pub enum FloatingCause {
     Unconfirmed(IpAddr),
     /// The IP may have worked under the previous leader, and this one has no evidence yet.
     #[error("floating IP {address} is not confirmed: {}", state.explain(*address))]
-    NoEvidence { address: IpAddr, state: IpState },
+    NoEvidence {
+        address: IpAddr,
+        state: HostingState,
+    },
     /// The Pod has chosen a network that gives it no interface on its Node, or has just lost it.
     #[error("floating IP {address} does not work: {}", state.explain(*address))]
-    NoPodInterface { address: IpAddr, state: IpState },
+    NoPodInterface {
+        address: IpAddr,
+        state: HostingState,
+    },
     /// Any other reason that the gateway gives.
     #[error("floating IP {address} does not work: {}", state.explain(*address))]
-    NotHosted { address: IpAddr, state: IpState },
+    NotHosted {
+        address: IpAddr,
+        state: HostingState,
+    },
 }
 
 impl FloatingCause {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use holdfast_gateway_core::{IpState, IpStatus, OwnerStatuses, TrafficFault};
+use holdfast_gateway_core::{HostingState, IpStatus, OwnerStatuses, TrafficFault};
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::Pod;
 use holdfast_k8s_translate::floating;
@@ -61,8 +61,8 @@ impl Hosting<'_> {
 
         let is_of_sandbox = pod.ip.is_some_and(|ip| pod_ips.contains(&ip));
         let state = match state {
-            IpState::Hosted(host) if host == node && is_of_sandbox => return Ok(()),
-            IpState::Hosted(_) | IpState::Unplaced => return unconfirmed,
+            HostingState::Hosted(host) if host == node && is_of_sandbox => return Ok(()),
+            HostingState::Hosted(_) | HostingState::Unplaced => return unconfirmed,
             state => state.clone(),
         };
 

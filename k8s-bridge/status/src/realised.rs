@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_gateway_core::{IpState, OwnerStatuses};
+use holdfast_gateway_core::{HostingState, OwnerStatuses};
 use holdfast_k8s_objects::reasons::{ConditionReason, ConditionType};
 use holdfast_statemachine::row::EgressRow;
 use holdfast_statemachine::{Ledger, Millis, Name};
@@ -39,14 +39,14 @@ pub fn realised_status(
         let mut node = Name::default();
         let status = statuses.get(&ip);
         match status.map(|status| &status.state) {
-            Some(IpState::Hosted(host)) => node = host.clone(),
-            Some(state @ (IpState::Waiting(..) | IpState::Configuring(_))) => {
+            Some(HostingState::Hosted(host)) => node = host.clone(),
+            Some(state @ (HostingState::Waiting(..) | HostingState::Configuring(_))) => {
                 why.push(format!("{ip} is not hosted yet: {}", state.explain(ip)));
             }
-            Some(IpState::Blocked(cause) | IpState::Failed(_, cause)) => {
+            Some(HostingState::Blocked(cause) | HostingState::Failed(_, cause)) => {
                 why.push(format!("{ip} is not hosted: {cause}"));
             }
-            Some(IpState::Impaired(host, cause)) => {
+            Some(HostingState::Impaired(host, cause)) => {
                 node = host.clone();
                 impaired += 1;
                 why.push(format!(

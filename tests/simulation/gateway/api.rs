@@ -5,7 +5,9 @@ use std::net::IpAddr;
 
 use holdfast_bridge::gateway::cilium::compute_gateway_update;
 use holdfast_gateway::engine::NO_WITNESS_LABEL;
-use holdfast_gateway_core::{Cluster, ClusterNode, IpOwner, IpState, IpStatus, IpStatuses, Update};
+use holdfast_gateway_core::{
+    Cluster, ClusterNode, HostingState, IpOwner, IpStatus, IpStatuses, Update,
+};
 use holdfast_k8s_client::{CiliumPolicies, Watchable};
 use holdfast_k8s_selection::PodAddress;
 use holdfast_statemachine::adopt::AdoptItem;
@@ -154,7 +156,7 @@ impl Api {
     /// Whether the status says that an IP is on `host`, but of no use to the Pods of `node`.
     pub fn shows_stranded(&self, ip: u8, host: &Name, node: &Name) -> bool {
         let state = self.find_status(ip).map(|status| &status.state);
-        matches!(state, Some(IpState::Impaired(on, cause)) if on == host && cause.to_string().contains(&format!("Node {node} have no way out")))
+        matches!(state, Some(HostingState::Impaired(on, cause)) if on == host && cause.to_string().contains(&format!("Node {node} have no way out")))
     }
 
     /// The Node that the status or the policy shows as an IP's host.
@@ -169,7 +171,7 @@ impl Api {
                 .map(Name::from);
         }
         let state = &self.find_status(ip)?.state;
-        if let IpState::Hosted(node) = state {
+        if let HostingState::Hosted(node) = state {
             Some(node.clone())
         } else {
             None

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_api::v1;
-use holdfast_gateway_core::{IpOwner, IpState};
+use holdfast_gateway_core::{HostingState, IpOwner};
 use holdfast_statemachine::Action;
 use holdfast_statemachine::command::{Drain, Rebalance};
 
@@ -101,9 +101,13 @@ impl World {
         let state = self.api.status.get(&key).map(|shown| &shown.state);
 
         let is_right = match (machine.has_agent(), state) {
-            (true, Some(IpState::Hosted(node))) => *node == machine.name && pod.ip.is_some(),
-            (true, Some(IpState::Impaired(node, _))) => *node == machine.name && pod.ip.is_none(),
-            (false, Some(IpState::Impaired(_, cause))) => cause.to_string().contains("long lease"),
+            (true, Some(HostingState::Hosted(node))) => *node == machine.name && pod.ip.is_some(),
+            (true, Some(HostingState::Impaired(node, _))) => {
+                *node == machine.name && pod.ip.is_none()
+            }
+            (false, Some(HostingState::Impaired(_, cause))) => {
+                cause.to_string().contains("long lease")
+            }
             (false, Some(state)) => {
                 let is_passing = machine.passing_ips().contains(&key.1);
                 let words = if is_passing { "long lease" } else { "leak" };
@@ -278,7 +282,7 @@ fn an_agent_that_maps_no_floating_ips_hosts_none() {
     let key = (IpOwner::from_pod(NAMESPACE, "db-0"), floating_ip(0));
     let state = &world.api.status[&key].state;
     assert!(
-        matches!(state, IpState::Blocked(cause) if cause.to_string().contains("must be upgraded")),
+        matches!(state, HostingState::Blocked(cause) if cause.to_string().contains("must be upgraded")),
         "{state:?}"
     );
 
@@ -301,7 +305,7 @@ fn a_floating_ip_counts_as_hosted_only_once_it_is_mapped() {
     let key = (IpOwner::from_pod(NAMESPACE, "db-0"), floating_ip(0));
     assert!(matches!(
         world.api.status[&key].state,
-        IpState::Waiting(..) | IpState::Configuring(_)
+        HostingState::Waiting(..) | HostingState::Configuring(_)
     ));
 
     world.settle_floating_ips(1_000);

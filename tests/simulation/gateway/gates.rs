@@ -4,7 +4,7 @@
 use std::panic::catch_unwind;
 use std::time::Duration;
 
-use holdfast_gateway_core::{IpOwner, IpState, IpStatus};
+use holdfast_gateway_core::{HostingState, IpOwner, IpStatus};
 use rand::RngExt;
 
 use crate::floating::{HOST, LONGEST_WAIT, NEXT, start_with_pod};
@@ -46,7 +46,7 @@ impl World {
 
         let shown = status.pod.as_ref();
         let is_of_pod = shown.is_some_and(|shown| shown.uid == pod.uid && shown.ip == pod.ip);
-        is_of_pod && status.state == IpState::Hosted(self.machines[pod.node].name.clone())
+        is_of_pod && status.state == HostingState::Hosted(self.machines[pod.node].name.clone())
     }
 
     /// Whether the condition `Hosted` stays true, if it was.
@@ -244,7 +244,7 @@ fn a_dead_node_is_called_dead() {
 
     let key = (IpOwner::from_pod(NAMESPACE, "db-0"), floating_ip(0));
     world.expect_within(6_000, "the status names the remedy", |world| {
-        matches!(&world.api.status[&key].state, IpState::Blocked(cause) if cause.to_string().contains("delete the Pod by force"))
+        matches!(&world.api.status[&key].state, HostingState::Blocked(cause) if cause.to_string().contains("delete the Pod by force"))
     });
 }
 

@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use holdfast_gateway_core::IpState;
+use holdfast_gateway_core::HostingState;
 
 use crate::controller::ControllerFault;
 use crate::floating::{HOST, LONG_WAIT, LONGEST_WAIT, NEXT, start_with_pod};
@@ -49,7 +49,10 @@ pub fn expect_hosted_for(world: &mut World, millis: u64) {
 pub fn expect_status(world: &mut World, words: &str) {
     world.expect_within(FAILOVER + 2_000, words, |world| {
         world.api.status.iter().any(|((_, address), status)| {
-            let is_blocked = matches!(status.state, IpState::Blocked(_) | IpState::Failed(..));
+            let is_blocked = matches!(
+                status.state,
+                HostingState::Blocked(_) | HostingState::Failed(..)
+            );
             !is_blocked && status.state.explain(*address).contains(words)
         })
     });

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_gateway_core::{IpCause, IpOwner, IpState, IpStatus, KubernetesView};
+use holdfast_gateway_core::{HostingState, IpCause, IpOwner, IpStatus, KubernetesView};
 use holdfast_k8s_selection::Overlaps;
 use holdfast_statemachine::session::{Liveness, PutSessions, Session, SessionState};
 use holdfast_statemachine::{Action, Name};
@@ -23,7 +23,7 @@ fn placed() -> Fixture {
     fixture
 }
 
-fn publish(fixture: &Fixture, term: u64, state: IpState) {
+fn publish(fixture: &Fixture, term: u64, state: HostingState) {
     let address = "1.1.1.2".parse().expect("is an address");
     let status = IpStatus {
         state,
@@ -38,8 +38,8 @@ fn publish(fixture: &Fixture, term: u64, state: IpState) {
         .publish(term, BTreeMap::from([(key, status)]));
 }
 
-fn on(node: &str) -> IpState {
-    IpState::Hosted(node.into())
+fn on(node: &str) -> HostingState {
+    HostingState::Hosted(node.into())
 }
 
 /// The Egress once all tasks are idle. The clock is paused, and advances only then.
@@ -89,24 +89,24 @@ async fn the_status_follows_what_is_published() {
     assert_eq!(at_rest(&fixture).await["status"], Value::Null);
     for (state, expected) in [
         (
-            IpState::Unplaced,
+            HostingState::Unplaced,
             "IPAssigned False 1.1.1.2 is not hosted yet: no agent has confirmed it",
         ),
         (on("former"), "former IPAssigned True hosted on Node former"),
         (
-            IpState::Waiting("n".into(), IpCause::AwaitsRelease("former".into())),
+            HostingState::Waiting("n".into(), IpCause::AwaitsRelease("former".into())),
             "IPAssigned False 1.1.1.2 is not hosted yet: 1.1.1.2 is assigned to Node n, but Node former may still host it",
         ),
         (
-            IpState::Configuring("n".into()),
+            HostingState::Configuring("n".into()),
             "IPAssigned False 1.1.1.2 is not hosted yet: Node n is configuring 1.1.1.2",
         ),
         (
-            IpState::Blocked(IpCause::Fault("a host answers".into())),
+            HostingState::Blocked(IpCause::Fault("a host answers".into())),
             "IPAssigned False 1.1.1.2 is not hosted: a host answers",
         ),
         (
-            IpState::Impaired("n".into(), IpCause::Fault("the tunnel is down".into())),
+            HostingState::Impaired("n".into(), IpCause::Fault("the tunnel is down".into())),
             "n IPAssigned False 1.1.1.2 is on Node n, but traffic is not forwarded: the tunnel is down",
         ),
         (on("n"), "n IPAssigned True hosted on Node n"),
@@ -118,7 +118,7 @@ async fn the_status_follows_what_is_published() {
         liveness: Liveness::Session,
         sessions: Vec::new(),
     })]);
-    publish(&fixture, 1, IpState::Unplaced);
+    publish(&fixture, 1, HostingState::Unplaced);
     assert_eq!(
         shown(&fixture).await,
         "IPAssigned False no Node can host 1.1.1.2: 1 NoAgent"
@@ -157,7 +157,7 @@ async fn a_new_leader_writes_only_what_differs() {
     let before = fixture.api.get(WEB);
     let findings = fixture.start_with_gateway(2);
     fixture.show(WEB);
-    publish(&fixture, 1, IpState::Unplaced);
+    publish(&fixture, 1, HostingState::Unplaced);
     assert_eq!(
         at_rest(&fixture).await,
         before,
@@ -180,7 +180,7 @@ async fn a_deposed_leader_leaves_the_status_of_a_later_term_alone() {
     let newer = fixture
         .api
         .put(WEB, |web| web["status"]["holdfast"]["term"] = 2.into());
-    publish(&fixture, 1, IpState::Unplaced);
+    publish(&fixture, 1, HostingState::Unplaced);
     assert_eq!(at_rest(&fixture).await, newer);
 }
 

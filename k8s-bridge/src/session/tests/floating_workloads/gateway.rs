@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use holdfast_gateway_core::{IpCause, IpOwner, IpState, IpStatus, IpStatuses, TargetPod};
+use holdfast_gateway_core::{HostingState, IpCause, IpOwner, IpStatus, IpStatuses, TargetPod};
 use holdfast_statemachine::floating::FloatingIp;
 use holdfast_statemachine::{Ledger, Name};
 
@@ -77,9 +77,9 @@ impl Gateway {
         states
     }
 
-    fn host_ip(&mut self, ip: &FloatingIp, nodes: &[Node]) -> IpState {
+    fn host_ip(&mut self, ip: &FloatingIp, nodes: &[Node]) -> HostingState {
         if let Some(obstacle) = ip.obstacle {
-            return IpState::Blocked(IpCause::Obstacle {
+            return HostingState::Blocked(IpCause::Obstacle {
                 node: ip.pod.node.clone(),
                 pool: ip.pool.clone(),
                 obstacle,
@@ -94,7 +94,7 @@ impl Gateway {
             && previous.uid != *ip.uid
         {
             let cause = IpCause::AwaitsRelease(name_node(previous.node).into());
-            return IpState::Waiting(ip.pod.node.clone(), cause);
+            return HostingState::Waiting(ip.pod.node.clone(), cause);
         }
 
         if nodes[node].has_agent() {
@@ -107,9 +107,9 @@ impl Gateway {
             self.0.insert(ip.address, mapping);
         }
         match self.0.get(&ip.address) {
-            Some(mapping) if mapping.is_configured => IpState::Hosted(ip.pod.node.clone()),
-            Some(_) => IpState::Configuring(ip.pod.node.clone()),
-            None => IpState::Waiting(ip.pod.node.clone(), IpCause::NoAgent),
+            Some(mapping) if mapping.is_configured => HostingState::Hosted(ip.pod.node.clone()),
+            Some(_) => HostingState::Configuring(ip.pod.node.clone()),
+            None => HostingState::Waiting(ip.pod.node.clone(), IpCause::NoAgent),
         }
     }
 }
