@@ -55,8 +55,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Run a component", &["serve", "agent", "dev"]),
 ];
 
-pub const ABOUT: &str =
-    "Static Pod IPs, floating IPs and highly available egress IPs on Kubernetes";
+pub const ABOUT: &str = "Floating IPs, interface IPs and highly available egress IPs on Kubernetes";
 
 pub const LONG_ABOUT: &str = "\
 Holdfast gives Pods static IPs and gives workloads highly available egress IPs. A floating IP is a static IP that \
