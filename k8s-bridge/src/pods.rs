@@ -257,7 +257,7 @@ impl PodView {
             )
         };
         let wish = translate::pod_request(object, namespace, &*objects).map_err(refuse)?;
-        if let Some(set) = wish.lacking.as_ref().map(Key::stateful_set) {
+        if let Some(set) = wish.lacking.as_ref().map(Key::owner_of) {
             let version = |live: Arc<Live>| (live.uid.clone(), live.generation);
             let seen = objects.cache.get(&set).map(version);
             match fetch(&objects, &set).await.map(version) {

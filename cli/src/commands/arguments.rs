@@ -277,8 +277,11 @@ impl ClientArguments {
                 |why: &str| Failure::Usage(format!("token-file: {}: {why}", path.display()));
             let bytes = std::fs::read(path).map_err(|error| refused(&error.to_string()))?;
             let (text, _, is_malformed) = UTF_8.decode(&bytes);
+            if is_malformed {
+                return Err(refused("expected text in UTF-8 or UTF-16"));
+            }
             match text.split_whitespace().collect::<Vec<_>>()[..] {
-                [token] if !is_malformed => Ok(token.to_owned()),
+                [token] => Ok(token.to_owned()),
                 _ => Err(refused("expected one token and nothing else")),
             }
         };

@@ -1,5 +1,6 @@
-//! The gateway's verdict on an IP. The status of Egresses, Cilium's policies, the readiness gates,
-//! their Events, the alerts and the CLI all read it.
+//! The gateway's verdict on an IP. The status of Egresses and Cilium's policies read it. So does
+//! the bridge's state of a Pod with floating IPs, which the readiness gate, its Events, the alert and
+//! the CLI share.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -50,7 +51,7 @@ pub struct TargetPod {
 pub enum HostingState {
     /// The ledger has no Node for it, and explains why.
     Unplaced,
-    /// No Node gets it until an operator acts.
+    /// No Node gets it for now. Most causes need an operator.
     Blocked(IpCause),
     /// It is placed on this Node, but not yet sent to its agent, or not yet proven to work.
     Waiting(Name, IpCause),

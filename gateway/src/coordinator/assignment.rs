@@ -255,8 +255,8 @@ impl Coordinator {
         }
 
         // No agent knows of a fault, so only the traffic can show one.
-        let mut faults = self.traffic.faults_of(item.address);
-        let outage = faults.find(|fault| self.traffic.is_outage(item.address, fault))?;
+        let mut measured = self.traffic.faults_of(item.address);
+        let outage = measured.find(|fault| self.traffic.is_outage(item.address, fault))?;
         Some(IpCause::Fault(outage.message.clone()))
     }
 

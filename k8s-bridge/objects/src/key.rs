@@ -50,7 +50,7 @@ impl Key {
     }
 
     /// The key of the StatefulSet that has a reservation, or of the IPAMClaim.
-    pub fn stateful_set(id: &ReservationId) -> Key {
+    pub fn owner_of(id: &ReservationId) -> Key {
         let (kind, name) = match id.owner() {
             ReservationOwner::StatefulSet(set)
             | ReservationOwner::Network { set, .. }
@@ -77,7 +77,7 @@ impl Key {
     pub fn of(object: &ObjectId) -> Key {
         match object {
             ObjectId::Pool(pool) => Key::pool(pool),
-            ObjectId::Reservation(id) => Key::stateful_set(id),
+            ObjectId::Reservation(id) => Key::owner_of(id),
             ObjectId::Egress(name) => Key::egress(name),
             ObjectId::Node(name) => Key::cluster(Kind::Node, name.clone()),
             ObjectId::Pod(namespace, name) => Key::pod(namespace, name),

@@ -210,7 +210,7 @@ fn report_unlisted(
         .unlisted
         .record_comparison(&pool.name, revision, lacks)
     {
-        let key = Key::stateful_set(&id);
+        let key = Key::owner_of(&id);
         context.queues.queue_write(&key);
         if before == now {
             continue;

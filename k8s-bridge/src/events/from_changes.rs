@@ -273,7 +273,7 @@ fn push_set_events(id: &ReservationId, set: SetChanges, events: &mut Vec<Event>)
         waits: waiting,
         is_met,
     } = set;
-    let about = Key::stateful_set(id);
+    let about = Key::owner_of(id);
     let has_ordinals = id.claim_name().is_none();
     let format_blocks = |held| format_blocks(held, has_ordinals);
     let mut add = |reason, note| events.push(Event::new(about.clone(), "".into(), reason, note));

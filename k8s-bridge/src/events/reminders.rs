@@ -91,7 +91,7 @@ impl Reminders {
                     .label()
                     .map(|network| format!("network {network}: {note}"))
                     .unwrap_or(note);
-                self.emit_reminder(Key::stateful_set(&id), EventReason::Waiting, note, due);
+                self.emit_reminder(Key::owner_of(&id), EventReason::Waiting, note, due);
             }
         }
     }
@@ -245,7 +245,7 @@ mod tests {
     #[tokio::test]
     async fn a_refusal_is_repeated_until_the_object_is_accepted() {
         let mut leader = elected(&InMemory::new());
-        let key = Key::stateful_set(&ReservationId::for_stateful_set("db", "pg"));
+        let key = Key::owner_of(&ReservationId::for_stateful_set("db", "pg"));
         let refusal = Refusal {
             reason: ConditionReason::MALFORMED,
             message: "no".into(),
@@ -265,8 +265,7 @@ mod tests {
     async fn thousands_that_are_due_at_once_wait_for_room() {
         let (reminders, mut events) = elected(&InMemory::new());
         for number in 0..3_000 {
-            let key =
-                Key::stateful_set(&ReservationId::for_stateful_set("db", format!("{number}")));
+            let key = Key::owner_of(&ReservationId::for_stateful_set("db", format!("{number}")));
             let refusal = Refusal {
                 reason: ConditionReason::MALFORMED,
                 message: "no".into(),

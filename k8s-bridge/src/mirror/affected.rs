@@ -82,7 +82,7 @@ impl StaleReasons {
                 |row: &ReservationRow| row.spec.as_ref().is_some_and(|spec| spec.headroom > 0);
             let rows = ledger.tables().reservations().iter();
             rows.filter(|(_, row)| row.waiting.is_some() || has_headroom(row))
-                .map(|(id, _)| Key::stateful_set(id))
+                .map(|(id, _)| Key::owner_of(id))
                 .collect()
         })
     }
@@ -141,7 +141,7 @@ impl Affected {
                 keys.extend(reattached.iter().filter_map(|address| {
                     match ledger.tables().grants().get(address)?.holder {
                         Holder::Ordinal { id, .. } if id.claim_name().is_some() => {
-                            Some(Key::stateful_set(&id))
+                            Some(Key::owner_of(&id))
                         }
                         _ => None,
                     }

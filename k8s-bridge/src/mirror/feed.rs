@@ -126,7 +126,7 @@ impl Feed {
                             .tables()
                             .reservations()
                             .keys()
-                            .map(Key::stateful_set)
+                            .map(Key::owner_of)
                             .collect::<Vec<_>>()
                     });
                     for key in reservations {
@@ -165,7 +165,7 @@ impl Feed {
                 .get_or_insert(Instant::now() + REASON_REFRESH_DELAY);
             self.reasons.merge(std::mem::take(&mut affected.reasons));
         }
-        for key in affected.reservations.iter().map(Key::stateful_set) {
+        for key in affected.reservations.iter().map(Key::owner_of) {
             self.queues.queue_write(&key);
             self.queues.queue_record(&key);
         }

@@ -217,7 +217,7 @@ impl Reconciler {
         let Some((id, _)) = find_bound_ordinal(&desired.action) else {
             return false;
         };
-        self.pod_checks.has_lookup(&Key::stateful_set(id)) && self.has_newer_template(desired)
+        self.pod_checks.has_lookup(&Key::owner_of(id)) && self.has_newer_template(desired)
     }
 
     fn compute_desired_for(&self, key: Key, live: &Arc<Live>) -> Option<Desired> {

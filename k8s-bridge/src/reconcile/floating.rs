@@ -171,7 +171,7 @@ impl Reconciler {
     /// Whether the ledger's rule will make a Pod wait for its reservation, once the ledger has the
     /// StatefulSet's present spec.
     fn will_be_reserved(&self, float: &Float, id: &ReservationId, ordinal: u32) -> bool {
-        let object = self.objects.object(&Key::stateful_set(id));
+        let object = self.objects.object(&Key::owner_of(id));
         let Some(object @ Object::StatefulSet(set)) = &object else {
             return true;
         };

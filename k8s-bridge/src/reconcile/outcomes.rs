@@ -75,7 +75,7 @@ impl Reconciler {
     fn warn_holders(&self, key: &Key, action: &Action) {
         for (address, holder, why) in self.ledger.read(|ledger| ledger.list_held_withheld(action)) {
             let about = match &holder {
-                Holder::Ordinal { id, .. } => Key::stateful_set(id),
+                Holder::Ordinal { id, .. } => Key::owner_of(id),
                 Holder::Egress { name } => Key::egress(name),
                 Holder::Pod { pod, .. } => Key::pod(&pod.namespace, &pod.name),
                 Holder::Named { .. } | Holder::Observed { .. } => key.clone(),

@@ -57,8 +57,7 @@ impl Reconciler {
         let is_gone = |key: Key| is_listed(key.kind) && cache.uid(&key).is_none();
         let is_orphaned = |owner: &Holder| match owner {
             Holder::Ordinal { id, ordinal, .. } => {
-                is_gone(Key::stateful_set(id))
-                    && is_gone(Key::pod(namespace, &id.pod_name(*ordinal)))
+                is_gone(Key::owner_of(id)) && is_gone(Key::pod(namespace, &id.pod_name(*ordinal)))
             }
             Holder::Pod { pod, .. } => is_listed(Kind::Pod) && !pod_uids.contains(&pod.uid),
             Holder::Egress { name } => is_gone(Key::egress(name)),

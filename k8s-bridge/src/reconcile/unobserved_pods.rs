@@ -223,7 +223,7 @@ impl Reconciler {
         let set = self
             .objects
             .cache
-            .get(&Key::stateful_set(id))
+            .get(&Key::owner_of(id))
             .and_then(|set| set.desired_action());
         let is_rolled_out =
             !matches!(set, Some(Action::Reserve(reserve)) if !reserve.spec.rolled_out);

@@ -49,6 +49,7 @@ pub(super) fn choose_free_node(
     ranked.min().map(|(.., hostname)| hostname)
 }
 
+/// The rule of `holdfast_k8s_objects::Node::kubelet_state`, for the whole Node that a repair reads.
 pub(super) fn is_node_ready(node: &Node) -> bool {
     let mut conditions = node
         .status

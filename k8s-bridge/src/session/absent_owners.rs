@@ -95,7 +95,7 @@ impl AbsentOwners<'_> {
     pub fn plan_for_workloads(&self, load_balancers: &BTreeSet<IpAddr>) -> Vec<Action> {
         let tables = self.ledger.tables();
         let reservations = tables.reservations().iter().filter(|(id, row)| {
-            row.source == Source::Kubernetes && self.is_absent(&Key::stateful_set(id), &row.uid)
+            row.source == Source::Kubernetes && self.is_absent(&Key::owner_of(id), &row.uid)
         });
         let releases: Vec<ReleaseReservation> = reservations
             .map(|(id, row)| ReleaseReservation {
@@ -199,7 +199,7 @@ impl AbsentOwners<'_> {
     pub fn plan_for_vanished_reservations(&self) -> Vec<Action> {
         let mut actions = Vec::new();
         for (id, row) in self.ledger.tables().reservations() {
-            let key = Key::stateful_set(id);
+            let key = Key::owner_of(id);
             let has_vanished = self.cache.uid(&key).is_none() && self.is_absent(&key, &row.uid);
             let Some(spec) = &row.spec else { continue };
             if row.source != Source::Kubernetes || !has_vanished {

@@ -673,7 +673,7 @@ fn claimant_key(item: &AdoptItem) -> Key {
 /// no Events.
 fn conflict_event_target(conflict: &Conflict) -> Key {
     match &conflict.claimed_by {
-        Holder::Ordinal { id, .. } => Key::stateful_set(id),
+        Holder::Ordinal { id, .. } => Key::owner_of(id),
         Holder::Egress { name } => Key::egress(name),
         Holder::Pod { pod, .. } => Key::pod(&pod.namespace, &pod.name),
         Holder::Named { .. } | Holder::Observed { .. } => Key::pool(&conflict.pool),

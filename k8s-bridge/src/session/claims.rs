@@ -174,7 +174,7 @@ impl Claims<'_> {
                 .find_running_pod(&listed_pod(&pod.namespace, &pod.name))
                 .is_none_or(|(runs, _)| runs.uid != pod.uid),
             Holder::Ordinal { id, ordinal, .. } => match id.owner() {
-                ReservationOwner::IpamClaim(_) => self.cache.uid(&Key::stateful_set(id)).is_none(),
+                ReservationOwner::IpamClaim(_) => self.cache.uid(&Key::owner_of(id)).is_none(),
                 ReservationOwner::StatefulSet(_)
                 | ReservationOwner::Network { .. }
                 | ReservationOwner::FloatingIps(_) => {
@@ -197,7 +197,7 @@ impl Claims<'_> {
     fn find_ordinal_owner(&self, pod: &Key, pool: &PoolId) -> Option<AdoptedBy> {
         let (pod, pools) = self.find_running_pod(&listed_pod(&pod.namespace, &pod.name))?;
         let (id, ordinal) = pod.ordinal.clone().filter(|_| pools.contains(&pool.name))?;
-        let uid = self.cache.uid(&Key::stateful_set(&id)).unwrap_or_default();
+        let uid = self.cache.uid(&Key::owner_of(&id)).unwrap_or_default();
         Some(AdoptedBy::Ordinal {
             id,
             uid,
@@ -229,7 +229,7 @@ impl Claims<'_> {
 
         if let Some(set) = &owner.stateful_set {
             let id = ReservationId::from_encoded(set.namespace.clone(), set.name.clone());
-            let uid = self.cache.uid(&Key::stateful_set(&id));
+            let uid = self.cache.uid(&Key::owner_of(&id));
             if uid.is_none() && pod.is_none() {
                 return Err(EntryError::NoStatefulSet(id));
             }
@@ -310,7 +310,7 @@ impl Claims<'_> {
     /// Whether a StatefulSet wants an address of this pool for an ordinal.
     fn is_ordinal_requested(&self, id: &ReservationId, ordinal: u32, pool: &Name) -> bool {
         let spec = || {
-            let live = self.cache.get(&Key::stateful_set(id))?;
+            let live = self.cache.get(&Key::owner_of(id))?;
             let namespace = self.cache.namespace(&id.namespace);
             match translate::translate(
                 Accepted::default(),

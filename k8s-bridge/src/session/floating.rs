@@ -92,7 +92,7 @@ impl FloatingImport<'_> {
         ordinal: u32,
         address: IpAddr,
     ) -> Option<AdoptedBy> {
-        let uid = self.objects.cache.uid(&Key::stateful_set(id));
+        let uid = self.objects.cache.uid(&Key::owner_of(id));
         let running = self
             .read_pod(&Key::pod(&id.namespace, &id.pod_name(ordinal)))
             .filter(|float| float.pod.ordinal.is_some() && !float.addresses.is_empty());

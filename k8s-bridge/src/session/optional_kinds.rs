@@ -65,7 +65,7 @@ impl Claims<'_> {
         address: IpAddr,
         id: ReservationId,
     ) -> Option<AdoptItem> {
-        let uid = match self.cache.get(&Key::stateful_set(&id)) {
+        let uid = match self.cache.get(&Key::owner_of(&id)) {
             Some(live) => {
                 let listed = list_claim_addresses(&live);
                 (listed.is_empty() || listed.contains(&address)).then(|| live.uid.clone())?

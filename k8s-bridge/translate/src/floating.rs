@@ -147,7 +147,7 @@ fn select_for_ordinal(
     ordinal: u32,
     lookup: &dyn ObjectLookup,
 ) -> Vec<IpAddr> {
-    let (start, is_own_list) = match lookup.object(&Key::stateful_set(id)) {
+    let (start, is_own_list) = match lookup.object(&Key::owner_of(id)) {
         Some(Object::StatefulSet(set)) => {
             let template = &set.spec.template.metadata.annotations;
             let differs =

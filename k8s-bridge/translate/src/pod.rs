@@ -169,7 +169,7 @@ fn retain_reserved_networks(
     lookup: &dyn ObjectLookup,
 ) {
     if !networks.is_empty() {
-        let set = lookup.object(&Key::stateful_set(id));
+        let set = lookup.object(&Key::owner_of(id));
         let reserved = set.map_or_default(|set| {
             stateful_set::stateful_set_network_layout(&set, within, lookup).networks
         });

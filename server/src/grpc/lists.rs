@@ -122,8 +122,7 @@ pub fn list_reservations(
         return get_reservation_with_ordinals(ledger, part, &id(namespace, name));
     }
     let after = split_page_token(part)?.map(|(namespace, name)| id(namespace, name));
-    let least =
-        non_empty_name(namespace).map(|namespace| ReservationId::start_of_namespace(namespace));
+    let least = non_empty_name(namespace).map(ReservationId::start_of_namespace);
     let rows = ledger
         .tables()
         .reservations()

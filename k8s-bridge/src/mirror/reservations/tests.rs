@@ -47,7 +47,7 @@ struct Fixture {
 }
 
 fn key() -> Key {
-    Key::stateful_set(&id())
+    Key::owner_of(&id())
 }
 
 fn id() -> ReservationId {

@@ -105,7 +105,7 @@ impl Reservations {
             let reservations = rows.tables().reservations().iter();
             reservations
                 .filter(|(_, row)| row.source == Source::Kubernetes)
-                .map(|(id, _)| Key::stateful_set(id))
+                .map(|(id, _)| Key::owner_of(id))
                 .collect()
         });
         self.queues.reservations.add_all(recorded);

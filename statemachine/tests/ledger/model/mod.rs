@@ -472,7 +472,7 @@ impl Model {
                 let action = &command.action;
                 match action {
                     Action::PutPool { put, .. } => {
-                        outcome.notes.extend(self.note_retired(&put.pool))
+                        outcome.notes.extend(self.note_retired(&put.pool));
                     }
                     Action::DeletePool(delete) if changed => {
                         outcome.notes.extend(self.note_retired(&delete.pool));

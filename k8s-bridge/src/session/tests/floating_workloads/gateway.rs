@@ -65,14 +65,14 @@ impl Gateway {
                 ip: pod_ips.find(|pod_ip| pod_ip.is_ipv4() == ip.address.is_ipv4()),
                 ..TargetPod::default()
             };
-            let status = IpStatus {
+            let verdict = IpStatus {
                 state: self.host_ip(ip, nodes),
                 since: 0,
                 pod: Some(pod),
                 faults: Vec::new(),
                 withdrawals: Vec::new(),
             };
-            states.insert((owner, ip.address), status);
+            states.insert((owner, ip.address), verdict);
         }
         states
     }
