@@ -87,7 +87,7 @@ agent:
   # Outbound traffic of selected Pods after the gateway is removed: `pass` lets it leave as that of any other Pod, and `drop`
   # keeps dropping it. The running agents must have this value. See docs/install.md#uninstall.
   egressAfterRemoval: pass
-  # The interface on which the Nodes' own BGP daemon finds routed egress IPs, such as egress0. See docs/bgp.md.
+  # The interface on which the Nodes' own BGP daemon finds routed egress IPs, such as veth-egress. See docs/bgp.md.
   egressRouteLink: ""
   # Options of `holdfast agent` as environment variables, such as HOLDFAST_UNKNOWN_PODS: drop
   options: {}
