@@ -121,7 +121,8 @@ pub fn row(arg: &Arg) -> [String; 4] {
     let default = match default.as_str() {
         "" if arg.is_required_set() => "required".to_owned(),
         "" => String::new(),
-        value if arg.is_require_equals_set() && value != "false" => {
+        // A switch lists its values, and has its default when it is absent.
+        value if arg.is_require_equals_set() && arg.get_possible_values().is_empty() => {
             format!("`{value}` if given without a value")
         }
         words if words.contains(' ') => words.to_owned(),
