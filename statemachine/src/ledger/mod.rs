@@ -197,6 +197,7 @@ impl Ledger {
     /// The ledger that has these rows. All that is derived from rows is recomputed.
     pub fn from_rows(rows: impl IntoIterator<Item = (Key, Row)>) -> Result<Ledger, BadRow> {
         let mut ledger = Ledger::new();
+        ledger.state.scheduler_mut().defer_rings();
         let restored = rows
             .into_iter()
             .try_for_each(|(key, row)| ledger.state.restore_row(key, row));
@@ -204,6 +205,8 @@ impl Ledger {
             key,
             why: "its value is of another kind".to_owned(),
         })?;
+        ledger.state.scheduler_mut().build_deferred_rings();
+
         for pool in ledger.spaces().pools_with_retired_addresses() {
             let retired = ledger.tables().retired().get(pool);
             let in_retired = |address: &IpAddr| {

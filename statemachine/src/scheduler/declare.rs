@@ -157,6 +157,22 @@ impl Scheduler {
         }
     }
 
+    /// Builds no ring until [`Scheduler::build_deferred_rings`], for loading many rows into a new
+    /// scheduler. A ring that is built at once stays in the CPU's cache, unlike hundreds that each
+    /// Node joins in turn.
+    pub(crate) fn defer_rings(&mut self) {
+        self.defers_rings = true;
+    }
+
+    pub(crate) fn build_deferred_rings(&mut self) {
+        self.defers_rings = false;
+
+        let pools: Vec<usize> = self.pools.iter().map(|(id, _)| id).collect();
+        for pool in pools {
+            self.update_pool_ring(pool);
+        }
+    }
+
     /// Declares a pool with its selector.
     pub fn put_pool(&mut self, name: &Name, selector: &Selector) {
         let pool = self.intern_pool(name);
@@ -361,6 +377,10 @@ impl Scheduler {
     /// A ring has 50 points for each Node, so only a pool with an address gets one. The pool keeps
     /// it without addresses, or an Egress that comes and goes would build it each time.
     fn update_pool_ring(&mut self, id: usize) {
+        if self.defers_rings {
+            return;
+        }
+
         let pool = &self.pools[id];
         let key = self.ring_key(pool);
         if key.as_ref() == pool.ring.map(|ring| &self.rings[ring].key) {

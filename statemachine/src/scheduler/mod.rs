@@ -89,6 +89,8 @@ pub struct Scheduler {
     pending_rings: BTreeSet<usize>,
     /// Whether anything changed since the last recomputation.
     needs_recompute: bool,
+    /// Whether pools get no ring for now: see [`Scheduler::defer_rings`].
+    defers_rings: bool,
 }
 
 impl Default for Scheduler {
@@ -125,6 +127,7 @@ impl Scheduler {
             dirty_nodes: BTreeSet::new(),
             pending_rings: BTreeSet::new(),
             needs_recompute: true,
+            defers_rings: false,
         }
     }
 
