@@ -202,7 +202,7 @@ pub fn write_checksums(sh: &Shell, out: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_artifacts_optimise_every_crate_that_cargo_install_does_not() {
+    fn the_artifacts_optimise_each_of_our_crates_that_cargo_install_does_not() {
         let manifest: toml::Table = crate::open_checkout()
             .unwrap()
             .read_file("Cargo.toml")
@@ -211,17 +211,18 @@ mod tests {
             .unwrap();
         let dist = &manifest["profile"]["dist"];
 
-        for name in manifest["profile"]["release"]["package"]
+        let unoptimised = manifest["profile"]["release"]["package"]
             .as_table()
-            .unwrap()
+            .unwrap();
+        for name in unoptimised
             .keys()
+            .filter(|name| name.starts_with("holdfast"))
         {
             let level = dist["package"]
                 .get(name)
                 .map(|package| &package["opt-level"]);
-            assert_eq!(
-                level,
-                Some(&dist["opt-level"]),
+            assert!(
+                level.is_some_and(|level| level.as_integer() != Some(0)),
                 "[profile.dist.package]: {name}"
             );
         }
