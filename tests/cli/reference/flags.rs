@@ -118,11 +118,13 @@ pub fn row(arg: &Arg) -> [String; 4] {
             .flatten()
             .map(|alias| format!("`--{alias}`")),
     );
+    let possible = arg.get_possible_values();
+    let is_switch = possible.iter().any(|value| value.get_name() == "true");
     let default = match default.as_str() {
         "" if arg.is_required_set() => "required".to_owned(),
         "" => String::new(),
-        // A switch lists its values, and has its default when it is absent.
-        value if arg.is_require_equals_set() && arg.get_possible_values().is_empty() => {
+        // A switch has its default when it is absent.
+        value if arg.is_require_equals_set() && !is_switch => {
             format!("`{value}` if given without a value")
         }
         words if words.contains(' ') => words.to_owned(),
@@ -136,7 +138,7 @@ pub fn row(arg: &Arg) -> [String; 4] {
         ),
         None => code(value.get_name()),
     };
-    let values: Vec<String> = arg.get_possible_values().iter().map(value).collect();
+    let values: Vec<String> = possible.iter().map(value).collect();
     let is_listed = !values.is_empty() && !arg.is_hide_possible_values_set();
     let values = if is_listed {
         format!(" Values: {}.", values.join(", "))
