@@ -87,6 +87,11 @@ impl<'a> Jwt<'a> {
         &self.header.kid
     }
 
+    /// When it was issued, in seconds since the Unix epoch. Kubernetes makes a token valid at once.
+    pub fn issued(&self) -> i64 {
+        self.claims.nbf
+    }
+
     /// Its user, with the groups into which the API server puts every ServiceAccount.
     pub fn user(&self) -> TokenUser {
         let Bound {

@@ -14,10 +14,11 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::jwt::Jwt;
 use super::key_set::KeySet;
+use super::newest_pods::{NewestPods, PodToken};
 use super::user::TokenUser;
 
 /// The file in the data directory that has the keys.
@@ -47,6 +48,7 @@ pub struct NodeTokens {
     client: Client,
     file: PathBuf,
     trusted: Mutex<Arc<Trusted>>,
+    newest_pods: Mutex<NewestPods>,
     unknown_key: Notify,
 }
 
@@ -83,12 +85,13 @@ impl NodeTokens {
             client,
             file,
             trusted,
+            newest_pods: Mutex::default(),
             unknown_key: Notify::new(),
         }
     }
 
     /// Verifies a token without I/O. The result is unknown unless it names a Node and a user that
-    /// passes `is_agent`.
+    /// passes `is_agent`, and also if its Pod seems to have a successor.
     pub fn check(&self, token: &str, is_agent: impl FnOnce(&TokenUser) -> bool) -> Verdict {
         let Some(jwt) = Jwt::parse(token) else {
             return Verdict::Unknown;
@@ -100,6 +103,7 @@ impl NodeTokens {
         if let Some(why) = jwt.rejection_reason(Timestamp::now()) {
             return Verdict::Refused(why);
         }
+
         let trusted = self.trusted.lock().clone();
         // An API server may accept several issuers, and publishes only the first.
         let Some(key) = trusted.keys.key(jwt.issuer(), jwt.key_id()) else {
@@ -107,17 +111,30 @@ impl NodeTokens {
             return Verdict::Unknown;
         };
         let hash = digest(&SHA256, token.as_bytes()).as_ref().to_vec();
-        if trusted.verified.lock().contains(&hash) {
-            return Verdict::Accepted(user);
+        let is_verified = trusted.verified.lock().contains(&hash);
+        if !is_verified {
+            if key.verify(jwt.signed, jwt.signature).is_err() {
+                return Verdict::Refused("the token is not signed by the Kubernetes API server");
+            }
+            let mut verified = trusted.verified.lock();
+            if verified.len() >= VERIFIED_MAX {
+                verified.clear();
+            }
+            verified.insert(hash);
         }
-        if key.verify(jwt.signed, jwt.signature).is_err() {
-            return Verdict::Refused("the token is not signed by the Kubernetes API server");
+
+        if let (Some(node), Some(pod_uid)) = (&user.node, &user.pod_uid) {
+            let presented = PodToken {
+                pod_uid: pod_uid.clone(),
+                issued: jwt.issued(),
+            };
+            let mut newest_pods = self.newest_pods.lock();
+            if newest_pods.is_superseded(node, &presented) {
+                debug!(%node, %pod_uid, "another Pod has a newer token, so this one needs a review");
+                return Verdict::Unknown;
+            }
+            newest_pods.record(node, presented);
         }
-        let mut verified = trusted.verified.lock();
-        if verified.len() >= VERIFIED_MAX {
-            verified.clear();
-        }
-        verified.insert(hash);
         Verdict::Accepted(user)
     }
 
@@ -210,12 +227,24 @@ mod tests {
         }
 
         fn token_with(&self, field: &str, value: Value) -> String {
+            self.token_with_all([(field, value)])
+        }
+
+        fn token_of_pod(&self, node: &str, pod_uid: &str, age_seconds: i64) -> String {
+            let bound = json!({"namespace": "ns", "node": {"name": node}, "pod": {"uid": pod_uid}});
+            let issued = Timestamp::now().as_second() - age_seconds;
+            self.token_with_all([("kubernetes.io", bound), ("nbf", json!(issued))])
+        }
+
+        fn token_with_all<const N: usize>(&self, fields: [(&str, Value); N]) -> String {
             let now = Timestamp::now().as_second();
             let mut claims = json!({
                 "iss": ISSUER, "sub": AGENT, "aud": [crate::AUDIENCE], "exp": now + 3_600, "nbf": now,
                 "kubernetes.io": {"namespace": "ns", "node": {"name": "n1", "uid": "u1"}, "pod": {"uid": "p1"}},
             });
-            claims[field] = value;
+            for (field, value) in fields {
+                claims[field] = value;
+            }
             let header = json!({"alg": "ES256", "kid": self.id});
             let text = [header, claims]
                 .map(|part| encode(part.to_string()))
@@ -344,6 +373,29 @@ mod tests {
                 verdict,
                 "{field}"
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_token_needs_a_review_once_another_pod_of_its_node_presents_a_newer_one() {
+        let signer = Signer::new("a");
+        let fixture = Fixture::new(&signer);
+        let tokens = fixture.start();
+        tokens.refresh_once().await.expect("the API server answers");
+        let is_accepted = |token: &str| matches!(check(&tokens, token), Verdict::Accepted(_));
+        let replaced = signer.token_of_pod("n1", "old", 300);
+        assert!(is_accepted(&replaced));
+
+        // Neither a renewal, nor another Node's agent, nor an invalid token is a successor.
+        assert!(is_accepted(&signer.token_of_pod("n1", "old", 200)));
+        assert!(is_accepted(&signer.token_of_pod("n2", "other", 0)));
+        assert!(!is_accepted(&Signer::new("a").token_of_pod("n1", "new", 0)));
+        assert!(is_accepted(&replaced));
+
+        let successor = signer.token_of_pod("n1", "new", 100);
+        for _ in 0..2 {
+            assert!(is_accepted(&successor));
+            assert_eq!(check(&tokens, &replaced), Verdict::Unknown);
         }
     }
 
