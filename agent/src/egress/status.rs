@@ -25,7 +25,7 @@ const ROUTE_BYTES_MAX: usize = 3 << 19;
 pub const NEIGHBOURS: usize = 3;
 
 /// Identifies an order across all streams.
-#[derive(Clone, Copy, Default, PartialEq)]
+#[derive(Clone, Copy, Default, PartialEq, PartialOrd)]
 pub struct OrderId {
     pub stream: u64,
     pub number: u64,

@@ -267,6 +267,26 @@ fn an_ip_returns_to_a_lost_node_only_after_that_has_released_it() {
     world.expect_within(6_000, "the return", |world| world.find_host(0) == Some(2));
 }
 
+/// The new agent's data plane has reported no IP, although the kernel has its predecessor's rules.
+#[test]
+fn an_ip_returns_to_a_restarted_agent_only_after_that_has_replaced_the_old_rules() {
+    let mut world = start(3);
+    world.add_fault(2, NodeFault::StalledDataPlane, 20_000);
+    world.add_fault(2, NodeFault::Down, 8_000);
+    world.machines[2].kill_agent(&mut world.network);
+    world.run_for(6_000);
+
+    world.api.generations[0] += 1;
+    world.api.has_changed = true;
+    world.run_for(6_000);
+
+    assert!(world.pin_ip(0, 2));
+    world.run_for(5_000);
+    assert!(!world.machines[2].hosts_ip(egress_ip(0)));
+
+    world.expect_within(6_000, "the return", |world| world.find_host(0) == Some(2));
+}
+
 #[test]
 fn an_ip_that_waits_for_the_end_of_a_restore_keeps_its_new_epoch() {
     let read_epoch = |world: &World| world.controller.epochs.read_latest(egress_ip(0));

@@ -7,7 +7,7 @@ use holdfast_api::v1;
 
 use super::{COMMIT_FAILURES_MAX, Output, Session};
 use crate::egress::desired_state::key_by_address;
-use crate::egress::fence::Leased;
+use crate::egress::fence::{Epochs, Leased};
 
 /// The most digests of routes in a heartbeat, which must stay below 4 MiB.
 const DIGESTS_MAX: usize = 16_000;
@@ -81,16 +81,17 @@ impl Session {
             ..plane_status.report.clone()
         };
 
-        // The leader takes a missing IP for released, so the report has all that the fence allows.
+        // The leader takes a missing IP for released, so the report has all that the fence allows,
+        // and all whose rules a new assignment would revive.
+        let lapsed = self.lapsed_ips.iter();
+        let mut held: Epochs = lapsed.map(|(ip, (epoch, _))| (*ip, *epoch)).collect();
+        held.extend(self.fence.allowed_ips());
+
         let known: BTreeSet<_> = key_by_address(&report.carried, |hosted| &hosted.address)
             .map(|(address, _)| address)
             .collect();
-        for (address, &epoch) in self
-            .fence
-            .allowed_ips()
-            .iter()
-            .filter(|(address, _)| !known.contains(*address))
-        {
+        held.retain(|address, _| !known.contains(address));
+        for (address, epoch) in held {
             report.carried.push(v1::CarriedAddress {
                 address: address.to_string(),
                 epoch,

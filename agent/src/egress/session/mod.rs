@@ -19,7 +19,7 @@ mod orders;
 mod outbox;
 mod vouching;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -139,6 +139,9 @@ pub struct Session {
     outbox: Outbox,
     /// Orders for the data plane that wait for the fence.
     orders: Vec<Event>,
+    /// The IPs that were removed without a lease, each with its epoch and the order that removed it,
+    /// until the data plane has applied that order.
+    lapsed_ips: BTreeMap<IpAddr, (u64, OrderId)>,
     /// The time of the stop request, and the duration of the restart lease.
     stopping: Option<(Instant, Duration)>,
     /// The key of the restart lease.
@@ -188,6 +191,7 @@ impl Session {
             plane_status: DataPlaneStatus::default(),
             outbox: Outbox::default(),
             orders: Vec::new(),
+            lapsed_ips: BTreeMap::new(),
             stopping: None,
             restart_lease: None,
             has_shutdown_ack: false,
@@ -215,6 +219,8 @@ impl Session {
             Input::DataPlane(mut status) => {
                 self.outbox
                     .add(std::mem::take(&mut status.report.hand_overs), now);
+                self.lapsed_ips
+                    .retain(|_, (_, removed_by)| *removed_by > status.applied);
                 self.plane_status = *status;
                 self.is_heartbeat_due = true;
             }

@@ -13,6 +13,7 @@ use super::{COMMIT_FAILURES_MAX, Output, Session, ShutdownAck};
 use crate::egress::data_plane::Event;
 use crate::egress::desired_state::key_by_address;
 use crate::egress::fence::{CommittedFence, Epochs, Leased};
+use crate::egress::status::OrderId;
 
 impl Session {
     pub(super) fn handle_order(
@@ -33,6 +34,7 @@ impl Session {
         }
 
         stream.received.number = take(&mut order.number);
+        let id = stream.received;
         let lease = take(&mut order.lease);
         let ack = if take(&mut order.farewell) {
             Some(ShutdownAck::WithRestartLease)
@@ -62,10 +64,11 @@ impl Session {
                 .map(|(address, assignment)| (address, assignment.epoch))
                 .collect();
             debug!(
-                order = stream.received.number,
+                order = id.number,
                 ips = carried.len(),
                 "received the assignments"
             );
+            self.record_lapsed_ips(&carried, id);
             self.fence.set_allowed_ips(carried);
             let permitted = extension.long_lease_ips.iter();
             self.permitted_long_ips = permitted.filter_map(|ip| ip.parse().ok()).collect();
@@ -94,10 +97,29 @@ impl Session {
                 .push(Output::DataPlane(Event::GatewayObserver(is_observer)));
         }
 
-        let id = stream.received;
         if order != v1::NodeOrder::default() {
             self.update_route_digests(&order);
             self.orders.push(Event::Order(id, Box::new(order)));
+        }
+    }
+
+    /// Another Egress may have got an IP while this Node had no lease, and the old SNAT rules last
+    /// until the data plane completes a pass. The leader does not return an IP that is still reported.
+    ///
+    /// A leased IP is reported as released sooner, because its next Node waits for that.
+    fn record_lapsed_ips(&mut self, assigned: &Epochs, order: OrderId) {
+        let mut removed = self.fence.allowed_ips().clone();
+        removed.retain(|address, _| !assigned.contains_key(address));
+        if removed.is_empty() {
+            return;
+        }
+
+        let leased = self.fence.read_leased();
+        for (address, epoch) in removed {
+            if !leased.covers(address) {
+                debug!(%address, epoch, "reporting a lapsed IP until its rules are gone");
+                self.lapsed_ips.insert(address, (epoch, order));
+            }
         }
     }
 
