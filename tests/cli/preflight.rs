@@ -460,8 +460,36 @@ fn a_felix_configuration_that_felix_does_not_read_is_no_bypass() {
     Cluster::new().with("felixconfigurations", felix).expect(
         "--egress-gateway",
         0,
-        &["no eBPF mode"],
+        &["no mode of Cilium, Calico"],
     );
+}
+
+#[test]
+fn ovn_in_shared_gateway_mode_fails_the_gateway() {
+    let with_modes = |modes: [&str; 3]| {
+        let nodes = ["a", "b", "c"].into_iter().zip(modes).map(|(name, mode)| {
+            let config = json!({"default": {"mode": mode}}).to_string();
+            let mut node = node(name);
+            node["metadata"]["annotations"] = json!({"k8s.ovn.org/l3-gateway-config": config});
+            node
+        });
+        Cluster::new().with("nodes", nodes.collect())
+    };
+    let ovn = json!([{"metadata": {"namespace": "ovn-kubernetes", "name": "ovnkube-node"}}]);
+
+    let failure = ["fail    CNI: OVN-Kubernetes", "routingViaHost: true"];
+    for (modes, code, texts) in [
+        (["shared", "shared", ""], 1, &failure[..]),
+        (["local", "local", "local"], 0, &[]),
+        (["shared", "local", "local"], 0, &[]),
+        (["", "", ""], 0, &[]),
+    ] {
+        let cluster = with_modes(modes).with("daemonsets", ovn.clone());
+        cluster.expect("--egress-gateway", code, texts);
+    }
+
+    // The annotations outlast a migration to another CNI.
+    with_modes(["shared"; 3]).expect("--egress-gateway", 0, &[]);
 }
 
 #[test]

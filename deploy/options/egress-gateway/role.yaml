@@ -19,7 +19,7 @@
     resources: [configmaps]
     resourceNames: [cilium-config]
     verbs: [get, list]
-# That ConfigMap and these objects say whether the CNI's eBPF data plane bypasses the gateway.
+# That ConfigMap and these objects say whether the CNI bypasses the gateway.
 - op: add
   path: /rules/-
   value:
@@ -31,7 +31,7 @@
   value:
     apiGroups: [apps]
     resources: [daemonsets]
-    resourceNames: [calico-node]
+    resourceNames: [calico-node, ovnkube-node]
     verbs: [list]
 # The controller sets the gateway of a Cilium policy that names a pool.
 - op: add

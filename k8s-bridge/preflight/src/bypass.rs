@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::DynamicObject;
 use kube::{Client, ResourceExt};
 
-use super::cilium;
 use super::cni_objects::{list_calico_objects, list_daemon_sets, read_env_var};
+use super::{cilium, ovn};
 
 const LEGACY_ROUTING: &str = "bpf.hostLegacyRouting=true";
 
@@ -26,28 +26,32 @@ pub struct Bypass {
     pub remedy: String,
 }
 
-/// The objects that choose the data planes of Cilium and Calico.
+/// The objects that choose the data planes of Cilium, Calico and OVN-Kubernetes.
 #[derive(Clone, Debug, Default)]
 pub struct CniSettings {
     pub(super) cilium_configs: Vec<ConfigMap>,
     pub(super) calico_nodes: Vec<DaemonSet>,
     felix_configs: Vec<DynamicObject>,
+    /// The Namespaces of an OVN-Kubernetes in shared gateway mode.
+    shared_gateways: Vec<String>,
 }
 
 impl CniSettings {
     /// Reads the objects again. A kind that cannot be read keeps its last state, and the first such
     /// error is returned.
     pub async fn refresh(&mut self, client: &Client) -> Result<(), RequestError> {
-        let (cilium, calico, felix) = tokio::join!(
+        let (cilium, calico, felix, ovn) = tokio::join!(
             cilium::list_configs(client),
             list_daemon_sets(client, "calico-node"),
             list_calico_objects(client, "FelixConfiguration"),
+            ovn::list_shared_gateways(client),
         );
 
         let cilium = cilium.map(|all| self.cilium_configs = all);
         let calico = calico.map(|all| self.calico_nodes = all);
         let felix = felix.map(|all| self.felix_configs = all);
-        cilium.and(calico).and(felix)
+        let ovn = ovn.map(|all| self.shared_gateways = all);
+        cilium.and(calico).and(felix).and(ovn)
     }
 
     /// Finds a bypass. A tenant can give its own objects the names of a CNI's, so only those in
@@ -68,11 +72,28 @@ impl CniSettings {
         if nodes.is_empty() {
             nodes.push(None);
         }
-        cilium.or_else(|| {
-            nodes
-                .into_iter()
-                .find_map(|node| check_calico(node, &self.felix_configs))
-        })
+        let calico = nodes
+            .into_iter()
+            .find_map(|node| check_calico(node, &self.felix_configs));
+
+        let mut gateways = self.shared_gateways.iter();
+        let ovn = gateways
+            .any(|namespace| is_trusted(namespace))
+            .then(describe_shared_gateway);
+        cilium.or(calico).or(ovn)
+    }
+}
+
+/// Open vSwitch then masquerades the Pods' packets, and sends them straight to the uplink.
+fn describe_shared_gateway() -> Bypass {
+    Bypass {
+        cni: "OVN-Kubernetes",
+        mode: format!(
+            "its shared gateway mode (Node annotation {})",
+            ovn::MODE_ANNOTATION
+        ),
+        remedy: "switch it to local gateway mode, on OpenShift with routingViaHost: true"
+            .to_owned(),
     }
 }
 

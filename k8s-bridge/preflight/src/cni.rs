@@ -15,8 +15,8 @@ use super::finding::Finding;
 
 const ABOUT: &str = "CNI";
 
-/// Checks Cilium, Calico and kube-router. `required`: whether the Egress gateway is to be
-/// installed.
+/// Checks Cilium, Calico, OVN-Kubernetes and kube-router. `required`: whether the Egress gateway is
+/// to be installed.
 pub async fn check(client: &Client, required: bool) -> Vec<Check> {
     let mut settings = CniSettings::default();
     let read = Box::pin(settings.refresh(client)).await;
@@ -39,7 +39,11 @@ pub async fn check(client: &Client, required: bool) -> Vec<Check> {
     checks.dedup();
     if checks.is_empty() {
         checks.push(
-            Finding::passed(ABOUT, "no eBPF mode of Cilium or Calico bypasses netfilter").into(),
+            Finding::passed(
+                ABOUT,
+                "no mode of Cilium, Calico or OVN-Kubernetes bypasses netfilter",
+            )
+            .into(),
         );
     }
     checks.extend(advice.into_iter().map(|finding| Check::new(finding, false)));

@@ -23,6 +23,7 @@
 //! | `pod_security` | whether Pod Security admission accepts the Pods |
 //! | `cni_objects` | reads the objects of a CNI |
 //! | `cilium` | Cilium's settings, and its own egress gateway |
+//! | `ovn` | OVN-Kubernetes' gateway mode |
 //! | [`pod_ranges`] | the CNI's own Pod ranges |
 //! | `bypass` | CNI modes that bypass netfilter |
 //! | `cni` | the settings for each CNI |
@@ -42,6 +43,7 @@ mod finding;
 mod floating;
 pub mod group_lease;
 mod nodes;
+mod ovn;
 mod plan;
 pub mod pod_ranges;
 mod pod_security;

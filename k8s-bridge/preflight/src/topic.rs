@@ -93,7 +93,7 @@ impl Topic {
                 "admission would reject the chart's Pods for their host network or hostPath volumes",
             )],
             Topic::Cni => &[
-                ("CNI", "Cilium or Calico is configured to bypass netfilter"),
+                ("CNI", "Cilium, Calico or OVN-Kubernetes bypasses netfilter"),
                 ("Cilium", "with --egress-cilium, its gateway is off"),
             ],
             Topic::ServiceCidrs => &[("ServiceCIDRs", "never; it only warns")],

@@ -248,9 +248,8 @@ pub struct Flags {
         help_heading = "Egress gateway"
     )]
     pub(super) egress_vanish_share: Option<usize>,
-    /// Report Egresses and floating IPs as working even if the settings of Cilium or Calico say that
-    /// their eBPF data plane bypasses the gateway. Use it only after checking a Pod's source IP
-    /// [default: false]
+    /// Report Egresses and floating IPs as working even if the CNI's settings say that it bypasses
+    /// the gateway. Use it only after checking a Pod's source IP [default: false]
     #[arg(long, env = "HOLDFAST_IGNORE_CNI_BYPASS", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false", help_heading = "Egress gateway")]
     pub(super) ignore_cni_bypass: Option<bool>,
