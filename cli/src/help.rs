@@ -58,9 +58,9 @@ const GROUPS: [(&str, &[&str]); 7] = [
 pub const ABOUT: &str = "Floating IPs, interface IPs and highly available egress IPs on Kubernetes";
 
 pub const LONG_ABOUT: &str = "\
-Holdfast gives Pods static IPs and gives workloads highly available egress IPs. A floating IP is a static IP that \
-follows its Pod from Node to Node, on the CNI that you already have. The controller records every allocation in a \
-ledger that is replicated with Raft.";
+Holdfast gives Pods static IPs and gives workloads highly available egress IPs. A floating IP follows its Pod \
+from Node to Node, on the CNI that you already have. An interface IP is on the Pod's own interface. The controller \
+records every allocation in a ledger that is replicated with Raft.";
 
 pub const EXAMPLES: &str = "\
 Start here:

@@ -875,7 +875,7 @@ spec:
                           type: object
                       type: object
                     phase:
-                      description: "Reserved: held for a StatefulSet ordinal that has no Pod. Allocated: in use."
+                      description: "Reserved: belongs to a StatefulSet ordinal that has no Pod. Allocated: in use."
                       type: string
                   type: object
                 type: array

@@ -8,7 +8,7 @@ metadata:
   annotations:
     # After a scale-down, an ordinal keeps its IP for a day. By default it keeps it until the StatefulSet is deleted.
     holdfast.dev/when-scaled: 1d
-    # After deletion, the IPs are kept for an hour. By default they are released with the Pods.
+    # After deletion, the IPs are retained for an hour. By default they are released with the Pods.
     holdfast.dev/when-deleted: 1h
 spec:
   replicas: 3

@@ -13,7 +13,7 @@ spec:
         kubernetes.io/metadata.name: shop
   externalIPPool: uplink
 ---
-# This Egress requests a specific IP. If another owner held it, the Egress would wait for it.
+# This Egress requests a specific IP. If another owner had it, the Egress would wait for it.
 apiVersion: crd.antrea.io/v1beta1
 kind: Egress
 metadata:

@@ -18,7 +18,7 @@ spec:
   validations:
     - expression: variables.used == 0 || variables.meant == 'true'
       messageExpression: >-
-        string(variables.used) + ' of its addresses are held. To delete it all the same, set its annotation
+        string(variables.used) + ' of its addresses are used. To delete it all the same, set its annotation
         holdfast.dev/delete-in-use to "true".'
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -23,7 +23,7 @@ rules:
   - apiGroups: [k8s.cni.cncf.io]
     resources: [network-attachment-definitions]
     verbs: [list, watch]
-  # An IPAMClaim holds the IPs of a VM, and shows them in its status.
+  # An IPAMClaim has the IPs of a VM, and shows them in its status.
   - apiGroups: [k8s.cni.cncf.io]
     resources: [ipamclaims]
     verbs: [get, list, watch]
@@ -34,7 +34,7 @@ rules:
   - apiGroups: [cilium.io]
     resources: [ciliumegressgatewaypolicies]
     verbs: [list, watch]
-  # The LoadBalancer and external IPs of Services are withheld from the pools.
+  # The LoadBalancer and external IPs of Services are excluded from the pools.
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch]

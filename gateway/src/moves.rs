@@ -93,7 +93,7 @@ impl Moves {
                 discard(
                     &self.metrics,
                     &hand_over.message,
-                    "the IP's placement has changed again",
+                    "the IP's assignment has changed again",
                 );
             }
         }

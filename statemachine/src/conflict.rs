@@ -132,7 +132,7 @@ impl ConflictReason {
 impl fmt::Display for ConflictReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ConflictReason::Held { by } => write!(f, "{by} holds it"),
+            ConflictReason::Held { by } => write!(f, "it is allocated to {by}"),
             ConflictReason::UnknownPool => f.write_str("there is no such pool"),
             ConflictReason::Outside => f.write_str("it is not an allocatable address of the pool"),
             ConflictReason::OrdinalHolds { address } => {
@@ -151,7 +151,7 @@ impl fmt::Display for ConflictReason {
                     pod.namespace, pod.name
                 )
             }
-            ConflictReason::OwnerHolds { by, address } => write!(f, "another {by} holds {address}"),
+            ConflictReason::OwnerHolds { by, address } => write!(f, "another {by} has {address}"),
             ConflictReason::Refused { code } => write!(f, "its import was rejected: {code}"),
             ConflictReason::Revoked { from } => write!(
                 f,

@@ -216,7 +216,7 @@ pub enum Rejection {
         largest_free_run: u128,
     },
     /// An explicitly requested address is held by someone else.
-    #[error("{address} is held by {by}")]
+    #[error("{address} is allocated to {by}")]
     AddressHeld {
         /// The address.
         address: IpAddr,
@@ -232,7 +232,7 @@ pub enum Rejection {
         pools: Vec<PoolId>,
     },
     /// The owner already holds an address that does not match its request.
-    #[error("{owner} already holds {address} of {pool}: release it first")]
+    #[error("{owner} already has {address} of {pool}: release it first")]
     OwnerHolds {
         /// The owner.
         owner: Holder,
@@ -262,7 +262,9 @@ pub enum Rejection {
         carried: u32,
     },
     /// A placement changed after the revision at which the plan was made.
-    #[error("a placement changed at revision {changed}, after the plan was made at revision {at}")]
+    #[error(
+        "an assignment changed at revision {changed}, after the plan was made at revision {at}"
+    )]
     PlacementsChanged {
         /// The revision named.
         at: Revision,
@@ -374,7 +376,7 @@ pub enum Rejection {
         id: AttachmentId,
     },
     /// The end of another Pod of this name is not recorded yet: R21.11.
-    #[error("another Pod named {}/{} (UID {}) still holds the addresses", .pod.namespace, .pod.name, .pod.uid)]
+    #[error("another Pod named {}/{} (UID {}) still has the addresses", .pod.namespace, .pod.name, .pod.uid)]
     OtherPod {
         /// The other Pod.
         pod: PodRef,

@@ -23,7 +23,7 @@ pub enum Barred {
     },
     /// The Namespace would hold more of the pool than its quota.
     #[error(
-        "{pool} has a quota of {quota} for each Namespace: {namespace} holds {held}, and needs {needed} more"
+        "{pool} has a quota of {quota} for each Namespace: {namespace} has {held}, and needs {needed} more"
     )]
     OverQuota {
         /// The pool.

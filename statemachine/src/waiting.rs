@@ -146,7 +146,7 @@ impl fmt::Display for Waiting {
                 write!(f, "no pool has a long enough block of {family} addresses")?;
                 rooms(f, tried)
             }
-            Waiting::AddressHeld { address, by } => write!(f, "{address} is held by {by}"),
+            Waiting::AddressHeld { address, by } => write!(f, "{address} is allocated to {by}"),
             Waiting::AddressOutside { address, pools } => {
                 f.write_str(&format_address_outside(*address, pools))
             }
@@ -184,13 +184,13 @@ impl fmt::Display for Waiting {
             } => {
                 write!(
                     f,
-                    "{address} is outside the new ranges, and is still held by {by}"
+                    "{address} is outside the new ranges, and is still allocated to {by}"
                 )
             }
             Waiting::RangeStillHeld { address, by, held } => {
                 write!(
                     f,
-                    "{held} addresses outside the new ranges are still held; the lowest is {address}, held by {by}"
+                    "{held} addresses outside the new ranges are still allocated; the lowest is {address}, allocated to {by}"
                 )
             }
             Waiting::NotAdopted => f.write_str(
@@ -283,11 +283,11 @@ mod tests {
         };
         assert_eq!(
             held(1),
-            "10.0.0.7 is outside the new ranges, and is still held by Egress web"
+            "10.0.0.7 is outside the new ranges, and is still allocated to Egress web"
         );
         assert_eq!(
             held(2),
-            "2 addresses outside the new ranges are still held; the lowest is 10.0.0.7, held by Egress web"
+            "2 addresses outside the new ranges are still allocated; the lowest is 10.0.0.7, allocated to Egress web"
         );
         let overlap = |last: u8| {
             let range = Range::new(address, [10, 0, 0, last].into()).expect("ordered");

@@ -21,7 +21,7 @@ pub enum Withheld {
     #[error("it is the broadcast address of the subnet")]
     Broadcast,
     /// The pool excludes it.
-    #[error("the pool excludes it")]
+    #[error("holdfast.dev/exclude lists it")]
     Excluded,
     /// This object names it, since cluster version 4.
     #[error("{0} {verb} it", verb = if .0.kind == UserKind::Sandbox { "runs with" } else { "names" })]

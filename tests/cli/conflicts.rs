@@ -70,7 +70,7 @@ fn a_pool_skips_its_subnet_its_exclusions_and_the_nodes() {
     for (last, why) in [
         (0, "network address"),
         (2, "Node worker"),
-        (4, "excludes"),
+        (4, "holdfast.dev/exclude lists it"),
         (255, "broadcast address"),
     ] {
         let address = format!("10.40.0.{last}");
@@ -141,11 +141,11 @@ fn a_pod_that_is_replaced_together_with_its_fixed_address_frees_the_old_one() {
         ];
         apply(&dev, &after).expect(0);
         assert!(
-            explain(&dev, "10.40.0.20").contains("held by StatefulSet shop/next"),
+            explain(&dev, "10.40.0.20").contains("allocated to StatefulSet shop/next"),
             "{shown}"
         );
         assert!(
-            explain(&dev, "10.40.0.25").contains("held by StatefulSet shop/db"),
+            explain(&dev, "10.40.0.25").contains("allocated to StatefulSet shop/db"),
             "{shown}"
         );
     }
@@ -165,7 +165,7 @@ fn a_pod_that_is_first_seen_with_an_old_address_keeps_it() {
     .expect(0);
     assert!(
         ran.out
-            .contains("10.40.0.20 is held by StatefulSet shop/db ordinal 0"),
+            .contains("10.40.0.20 is allocated to StatefulSet shop/db ordinal 0"),
         "{ran:#?}"
     );
 }

@@ -36,7 +36,7 @@ fn the_examples_show_blocks_waits_and_egresses_without_a_node() {
     );
     let lab = ran.line("lab-tests");
     assert!(
-        lab.contains("192.0.2.10") && lab.contains("Unplaced   1 NotReady, 4 SelectorMismatch"),
+        lab.contains("192.0.2.10") && lab.contains("Unassigned   1 NotReady, 4 SelectorMismatch"),
         "{lab}"
     );
     for (node, why) in [("gateway-1", "SelectorMismatch"), ("worker-3", "NotReady")] {

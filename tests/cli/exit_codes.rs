@@ -26,7 +26,7 @@ fn success_exits_with_0_and_a_refusal_with_1() {
         .expect(1);
     assert!(
         held.err
-            .contains("10.20.0.10 is held by StatefulSet shop/postgres ordinal 0"),
+            .contains("10.20.0.10 is allocated to StatefulSet shop/postgres ordinal 0"),
         "{held:#?}"
     );
     let unknown = dev.holdfast(&["egress", "get", "nobody"]).expect(1);

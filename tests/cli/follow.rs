@@ -128,7 +128,7 @@ fn nothing_is_applied_until_a_mistake_is_corrected() {
     dev.holdfast(&["node", "get", "late"]).expect(1);
     edit(&pools, "prefixLength: twenty", "prefixLength: 24");
     dev.process
-        .line(|line| line.starts_with("rev ") && line.contains("Node late declared"));
+        .line(|line| line.starts_with("rev ") && line.contains("Node late applied"));
 }
 
 #[test]

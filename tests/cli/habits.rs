@@ -55,7 +55,11 @@ fn kubectl_and_etcdctl_syntax_works_or_gets_a_tip() {
             "is not in --namespace lab",
         ),
         ("grant delete --pool pods-v4", 2, "--pool POOL -- delete"),
-        ("release 10.20.0.10", 2, "held by StatefulSet shop/postgres"),
+        (
+            "release 10.20.0.10",
+            2,
+            "allocated to StatefulSet shop/postgres",
+        ),
         ("grant list --pool pods-v5", 1, "pods-v5"),
         ("egress list --pool uplnk", 1, "uplnk"),
         ("egress list --node nowhere", 1, "nowhere"),

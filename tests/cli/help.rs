@@ -170,6 +170,10 @@ fn a_subcommands_help_points_to_the_connection_flags() {
     let options = holdfast(&["options"]).expect(0).out;
     let flags = ["--endpoints <", "--token-file <", "--kubeconfig <"];
     assert!(flags.iter().all(|flag| options.contains(flag)), "{options}");
+    assert!(
+        !options.contains("[default: holdfast/"),
+        "--kubernetes is off by default: {options}"
+    );
 
     for line in ["floating list --help", "drain -h", "snapshot save --help"] {
         let help = holdfast(&line.split(' ').collect::<Vec<_>>()).expect(0).out;

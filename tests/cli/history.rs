@@ -1,4 +1,4 @@
-//! `holdfast history --at`.
+//! `holdfast history`.
 
 use holdfast_test_support::{Dev, examples};
 
@@ -32,7 +32,7 @@ fn history_finds_the_holder_of_an_address_at_a_given_time() {
     );
     assert_eq!(
         at(to).expect(0).err.trim(),
-        format!("nothing was held or assigned at {to}")
+        format!("nothing was allocated or assigned at {to}")
     );
     for nobody in [&*from.replace('Z', "+01:00"), "@1700000000.5"] {
         let ran = at(nobody).expect(0);
@@ -52,4 +52,19 @@ fn history_finds_the_holder_of_an_address_at_a_given_time() {
         dev.holdfast(&["snapshot", "-o", "json"]).expect(0).json()["items"][0]["index"].as_u64()
             > Some(0)
     );
+}
+
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn history_says_allocated_and_assigned_as_the_manual_does() {
+    let dev = Dev::start(&examples());
+
+    let floating = dev.holdfast(&["history", "172.18.200.11", "-o", "wide"]);
+    let floating = floating.expect(0).out;
+    for words in [" Allocated ", " Assigned ", " Apply Pod bank/db-1 by "] {
+        assert!(floating.contains(words), "{floating}");
+    }
+
+    let egress = dev.holdfast(&["history", "203.0.113.20"]).expect(0).out;
+    assert!(egress.contains(" Assigned "), "{egress}");
 }

@@ -59,7 +59,9 @@ fn an_owner_gets_its_ip_back_until_an_operator_releases_it() {
         .expect(0);
     let listed = dev.holdfast(&["set-aside", "list"]).expect(0).out;
     assert!(
-        listed.contains("10.1.0.11") && listed.contains("cool-down"),
+        ["10.1.0.11", " never ", "cool-down"]
+            .iter()
+            .all(|cell| listed.contains(cell)),
         "{listed}"
     );
 

@@ -139,7 +139,7 @@ fn the_status_and_the_charts_fit_one_screen() {
     );
     let map = dev.holdfast(&["pool", "map", "pods-v4"]).expect(0);
     assert!(
-        map.line("B ").ends_with(" 4      StatefulSet shop/kafka"),
+        map.line("B ").ends_with(" 4     StatefulSet shop/kafka"),
         "{map:#?}"
     );
     assert!(map.line("IPPool pods-v4").contains(" 7 used"), "{map:#?}");
@@ -182,11 +182,11 @@ fn explain_shows_counts_and_nodes() {
     for (what, said) in [
         (
             "10.20.0.10",
-            "is held by StatefulSet shop/postgres ordinal 0",
+            "is allocated to StatefulSet shop/postgres ordinal 0",
         ),
         (
             "shop/kafka",
-            "StatefulSet shop/kafka is Granted: it holds 4 addresses (10.20.0.13-16)",
+            "StatefulSet shop/kafka is Granted: it has 4 addresses (10.20.0.13-16)",
         ),
         ("uplink", "ExternalIPPool uplink is ready"),
         (
@@ -379,7 +379,7 @@ fn a_pinned_egress_stays_through_a_rebalance_and_settings_are_changed() {
         dev.holdfast(&["egress", "list"])
             .expect(0)
             .out
-            .contains("Unplaced")
+            .contains("Unassigned")
     );
 }
 

@@ -36,9 +36,9 @@ fn a_watch_that_is_resumed_has_no_gap_and_repeats_nothing() {
 fn a_watch_shows_causes_and_applies_its_filter() {
     let dev = Dev::start(&examples());
     let mut all = Process::start(&mut dev.client(&["watch", "--after", "0"]));
-    all.line(|line| line.contains("Egress lab-tests declared"));
+    all.line(|line| line.contains("Egress lab-tests applied"));
     let mut web = Process::start(&mut dev.client(&["watch", "--after", "0", "--egress", "web"]));
-    web.line(|line| line.contains("Egress web declared"));
+    web.line(|line| line.contains("Egress web applied"));
     dev.holdfast(&["drain", "gateway-2", "--force"]).expect(0);
     dev.holdfast(&["drain", "gateway-1", "--force"]).expect(0);
     all.line(|line| {

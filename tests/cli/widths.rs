@@ -68,7 +68,7 @@ fn explain_has_one_fact_on_each_line() {
     let explained = show(&dev, "explain cache/redis");
     let lines: Vec<&str> = explained.lines().collect();
 
-    assert!(lines[0].ends_with("is Pending: it holds no address"));
+    assert!(lines[0].ends_with("is Pending: it has no address"));
     assert!(lines[1].starts_with("  it has been waiting since revision "));
     assert_eq!(
         lines[2..4],

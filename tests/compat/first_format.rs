@@ -135,7 +135,13 @@ fn check_migrated_data(data: &Path) {
     for answer in answers.split("$ holdfast ").skip(1) {
         let (words, table) = answer.split_once('\n').expect("a command and its output");
         let now = rows(&ask(&format!("{words} -o wide")));
-        let then = rows(&table.replace("PutEgress", "Apply Egress"));
+        let then = rows(
+            &table
+                .replace("PutEgress", "Apply Egress")
+                .replace("Held", "Allocated")
+                .replace("Placed", "Assigned")
+                .replace("Unplaced", "Unassigned"),
+        );
         assert_eq!(now.len(), then.len(), "{words}: {now:?}");
         for (now, then) in now.iter().zip(&then) {
             // Tables have gained columns, a cool-down has ended since, and reasons are worded

@@ -247,7 +247,7 @@ impl Claims {
 
         for (address, link) in present.keys().filter(|key| !wanted.contains(key)) {
             let removed = routing::remove_address(netlink, *link, *address);
-            faults.tolerate("a fenced IP stays on its interface", removed);
+            faults.tolerate("a removed IP stays on its interface", removed);
         }
         let has_changed = !present.keys().eq(wanted);
         for key @ &(address, link) in

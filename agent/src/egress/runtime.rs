@@ -139,7 +139,7 @@ impl Runtime {
             Output::Extended => _ = self.state.extensions.inc(),
             Output::Lapsed => {
                 warn!(
-                    "the lease expired, or nftables was flushed; this Node's IPs are fenced until the next one"
+                    "the lease expired, or nftables was flushed; the lease filter blocks this Node's IPs until the next lease"
                 );
                 self.state.lapses.inc();
             }

@@ -162,7 +162,7 @@ impl AddServer {
                                 .not_ready_reason(None)
                                 .unwrap_or("the leader has not sent the Pod's IP yet".to_owned());
                             last = ControllerError::Pending(format!(
-                                "the Pod's Egress rules are not programmed yet: {why}"
+                                "the Pod's Egress rules are not installed yet: {why}"
                             ));
                             let addresses: Vec<_> = attached
                                 .addresses

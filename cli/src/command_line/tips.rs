@@ -28,7 +28,7 @@ const WORD_TIPS: [(&[&str], &str); 25] = [
     ),
     (
         &["create", "edit"],
-        "declare objects with kubectl or, without Kubernetes, with `holdfast apply -f FILE`",
+        "create objects with kubectl or, without Kubernetes, with `holdfast apply -f FILE`",
     ),
     (&["--mode"], "only serve, dev and preflight have --mode"),
     (

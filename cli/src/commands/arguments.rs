@@ -94,8 +94,8 @@ pub struct ClientArguments {
     #[arg(short, long, value_enum, default_value_t, global = true)]
     #[arg(hide_possible_values = true, value_name = "table|wide|json|yaml")]
     pub output: Format,
-    /// Connect to this controller StatefulSet by port-forwarding through the API server [default:
-    /// holdfast/holdfast]
+    /// Connect to this controller StatefulSet by port-forwarding through the API server [without a
+    /// value: holdfast/holdfast]
     #[arg(
         long,
         global = true,

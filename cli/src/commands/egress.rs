@@ -26,12 +26,13 @@ pub enum EgressVerb {
     /// then polls every second, and ignores changes to PACKETS alone.
     #[command(after_long_help = "\
 Columns:
-  STATE         Placed, Pinned, Unplaced (no eligible Node), Waiting (no IP) or Static (no pool)
-  WHY           why the IP has no Node, or why its traffic does not pass
+  STATE         Assigned, Pinned, Unassigned (no eligible Node), Waiting (no IP) or Static (no pool);
+                JSON has Placed for Assigned, and Unplaced for Unassigned
+  REASON        why the IP has no Node, or why its traffic does not pass
 
 With the Egress gateway:
   ASSIGNED      the Node that the ledger assigned; replaces NODE, and is what --node matches
-  PROGRAMMED    the Node that hosts the IP now
+  HOSTED        the Node that hosts the IP now
 
 With the Egress gateway and -o wide:
   POOL          the ExternalIPPool of the IP
@@ -59,7 +60,7 @@ With the Egress gateway and -o wide:
 }
 
 impl ListView for v1::Egress {
-    const HEADERS: &'static [&'static str] = &["EGRESS", "IP", "NODE", "POOL", "STATE", "WHY"];
+    const HEADERS: &'static [&'static str] = &["EGRESS", "IP", "NODE", "POOL", "STATE", "REASON"];
 
     fn id(&self) -> String {
         self.name.clone()
@@ -69,12 +70,17 @@ impl ListView for v1::Egress {
         let line = |it: &v1::EgressAddress| {
             let [address, node, pool] =
                 [&it.address, &it.node, &it.pool].map(|cell| cell.clone().unwrap_or_default());
+            let state = match it.state.as_str() {
+                "Placed" => "Assigned",
+                "Unplaced" => "Unassigned",
+                other => other,
+            };
             vec![
                 self.name.clone(),
                 address,
                 node,
                 pool,
-                it.state.clone(),
+                state.to_owned(),
                 it.why.clone(),
             ]
         };
@@ -133,19 +139,10 @@ impl ToJson for RealisedEgress {
 
 impl ListView for RealisedEgress {
     const HEADERS: &'static [&'static str] = &[
-        "EGRESS",
-        "IP",
-        "ASSIGNED",
-        "POOL",
-        "STATE",
-        "PROGRAMMED",
-        "SINCE",
-        "PACKETS",
-        "WHY",
-        "PODS",
+        "EGRESS", "IP", "ASSIGNED", "POOL", "STATE", "HOSTED", "SINCE", "PACKETS", "REASON", "PODS",
     ];
     const USUAL_HEADERS: &'static [&'static str] =
-        &["EGRESS", "IP", "ASSIGNED", "STATE", "PROGRAMMED", "WHY"];
+        &["EGRESS", "IP", "ASSIGNED", "STATE", "HOSTED", "REASON"];
     const VOLATILE_COLUMN: Option<&'static str> = Some("PACKETS");
     const VOLATILE_FIELDS: &'static [&'static str] = &["packets", "bytes"];
     const REFRESH: Option<Duration> = Some(gateway::REFRESH);
@@ -347,8 +344,8 @@ mod tests {
         );
 
         let expected = "\
-EGRESS   IP    ASSIGNED   STATE   PROGRAMMED   WHY
-web      ::1   -          -       a            the tunnel is down";
+EGRESS   IP    ASSIGNED   STATE   HOSTED   REASON
+web      ::1   -          -       a        the tunnel is down";
         assert_eq!(build_table(&shown, Format::Table).to_string(), expected);
     }
 

@@ -118,7 +118,7 @@ impl ToJson for Explained {
 pub fn format_explanation(it: &v1::Explanation, format: Format) -> String {
     let mut text = list_facts(&it.text);
     if !it.nodes.is_empty() {
-        let mut table = Table::new(&["  NODE", "ANSWER"]);
+        let mut table = Table::new(&["  NODE", "REASON"]);
         it.nodes
             .iter()
             .for_each(|it| table.push(vec![format!("  {}", it.node), it.answer.clone()]));
@@ -419,7 +419,7 @@ mod tests {
 
     fn found(items: &[(&str, &str)]) -> Vec<v1::Explanation> {
         let one = |&(kind, name): &(&str, &str)| {
-            let text = format!("{kind} {name} holds 10.0.0.2");
+            let text = format!("{kind} {name} has 10.0.0.2");
             v1::Explanation {
                 kind: kind.into(),
                 name: name.into(),
@@ -475,11 +475,11 @@ mod tests {
         let values: Vec<_> = items.iter().map(|item| json!(item.to_json())).collect();
         assert_eq!((values.len(), values[0].get("egress")), (2, None));
         assert_eq!(values[1]["egress"]["paths"][0]["egressNode"], "b");
-        assert_eq!(values[1]["text"], "Pod shop/web holds 10.0.0.2");
+        assert_eq!(values[1]["text"], "Pod shop/web has 10.0.0.2");
         assert!(
             items[1]
                 .render(None, Format::Table)
-                .starts_with("Pod shop/web holds 10.0.0.2\nIt is scheduled to Node a.")
+                .starts_with("Pod shop/web has 10.0.0.2\nIt is scheduled to Node a.")
         );
     }
 

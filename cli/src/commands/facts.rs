@@ -12,7 +12,7 @@ pub fn list_facts(text: &str) -> String {
 #[test]
 fn clauses_and_sentences_get_a_line_each_and_ips_stay_whole() {
     assert_eq!(
-        list_facts("10.0.0.7 is held; it has no Node. Use fd00::7."),
-        "10.0.0.7 is held\n  it has no Node.\n  Use fd00::7."
+        list_facts("10.0.0.7 is allocated; it has no Node. Use fd00::7."),
+        "10.0.0.7 is allocated\n  it has no Node.\n  Use fd00::7."
     );
 }

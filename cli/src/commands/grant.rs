@@ -104,8 +104,8 @@ pub struct ReleaseArgs {
 }
 
 impl ListView for v1::HeldAddress {
-    const HEADERS: &'static [&'static str] = &["ADDRESS", "POOL", "HOLDER", "REVISION", "SINCE"];
-    const USUAL_HEADERS: &'static [&'static str] = &["ADDRESS", "POOL", "HOLDER"];
+    const HEADERS: &'static [&'static str] = &["ADDRESS", "POOL", "OWNER", "REVISION", "SINCE"];
+    const USUAL_HEADERS: &'static [&'static str] = &["ADDRESS", "POOL", "OWNER"];
 
     fn id(&self) -> String {
         self.address.clone()
@@ -218,8 +218,8 @@ async fn reject_ip_as_owner(client: &Client, name: &str) -> Result<(), Failure> 
     }
     let holder = held("Address").await?.pop().and_then(|held| held.holder);
     let state = holder.map_or_else(
-        || "nobody holds it".to_owned(),
-        |holder| format!("it is held by {}", holder.text),
+        || "it is not allocated".to_owned(),
+        |holder| format!("it is allocated to {}", holder.text),
     );
     Err(Failure::Usage(format!(
         "release takes an owner, but {name} is an IP, and {state}: use `holdfast release OWNER`, or `holdfast \

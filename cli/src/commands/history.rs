@@ -21,8 +21,8 @@ pub struct HistoryArgs {
     /// The ordinal, with --reservation
     #[arg(long, requires = "reservation")]
     ordinal: Option<u32>,
-    /// Show only what held at this time: RFC 3339 with a zone, such as 2026-03-01T14:05:09+01:00,
-    /// or @SECONDS since 1970
+    /// Show only what was true at this time: RFC 3339 with a zone, such as
+    /// 2026-03-01T14:05:09+01:00, or @SECONDS since 1970
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<Timestamp>,
     /// The maximum number of rows
@@ -38,7 +38,7 @@ struct Of {
     /// An IP: its owners, its Pods and its Nodes
     #[arg(value_parser = parse_address)]
     address: Option<IpAddr>,
-    /// A named owner: the IPs that it held
+    /// A named owner: the IPs that it had
     #[arg(long)]
     owner: Option<String>,
     /// An Egress: its IPs and the Nodes that hosted them
@@ -53,7 +53,7 @@ struct Of {
     /// A StatefulSet (NAMESPACE/NAME), with --ordinal: that ordinal's IPs and Pods
     #[arg(long, requires = "ordinal")]
     reservation: Option<Namespaced>,
-    /// An IPAMClaim (NAMESPACE/NAME): the IPs that it held
+    /// An IPAMClaim (NAMESPACE/NAME): the IPs that it had
     #[arg(long)]
     ipam_claim: Option<Namespaced>,
     /// An owner recorded by another allocator, such as Antrea, spelled as that allocator does
@@ -105,11 +105,15 @@ impl Of {
     }
 }
 
-/// Words a cause for people: the ledger's `PutNode` is what kubectl calls applying a Node.
+/// Words a cause for people: the ledger's `PutNode` is what kubectl calls applying a Node, and its
+/// `Float` applies a Pod that asks for floating IPs.
 pub fn format_cause(cause: &str) -> String {
-    match cause.strip_prefix("Put") {
-        Some(rest) => format!("Apply {rest}"),
-        None => cause.to_owned(),
+    if let Some(rest) = cause.strip_prefix("Put") {
+        format!("Apply {rest}")
+    } else if let Some(rest) = cause.strip_prefix("Float ") {
+        format!("Apply Pod {rest}")
+    } else {
+        cause.to_owned()
     }
 }
 
@@ -143,9 +147,15 @@ fn format_interval(interval: &v1::Interval, is_wide: bool) -> Vec<String> {
         _ => interval.text.clone(),
     };
 
+    let what = match interval.what.as_str() {
+        "Held" => "Allocated",
+        "Placed" | "Floating" => "Assigned",
+        other => other,
+    };
+
     vec![
         interval.address.clone().unwrap_or_default(),
-        interval.what.clone(),
+        what.to_owned(),
         who,
         end(&interval.from, "before history"),
         end(&interval.to, "now"),
@@ -279,9 +289,9 @@ pub async fn run(arguments: &ClientArguments, args: HistoryArgs) -> Result<(), F
     let covered = find_covered_time(&coverage);
     match covered {
         _ if !answer.items.is_empty() => {}
-        Some(at) => output::eprint_line(format_args!("nothing was held or assigned at {at}")),
+        Some(at) => output::eprint_line(format_args!("nothing was allocated or assigned at {at}")),
         None => output::eprint_line(format_args!(
-            "no history found; the oldest retained revision is {}",
+            "no history found; the history begins at revision {}",
             answer.oldest_revision
         )),
     }

@@ -136,12 +136,12 @@ fn print_plan(plan: &Plan) -> Result<(), Failure> {
             .iter()
             .try_for_each(|object| print_lines(format_args!("# {what}\n{}", to_yaml(object)?)))?;
     }
-    let mut table = Table::new(&["ADDRESS", "POD", "INTERFACE", "KEPT"]);
+    let mut table = Table::new(&["ADDRESS", "POD", "INTERFACE", "ALLOCATED"]);
     for it in &plan.holders {
         let kept = it
             .stateful_set
             .as_ref()
-            .map(|set| format!("by its ordinal of StatefulSet {set}"));
+            .map(|set| format!("to its ordinal of StatefulSet {set}"));
         table.push(vec![
             it.address.to_string(),
             format!("{}/{}", it.namespace, it.pod),

@@ -127,7 +127,7 @@ pub enum Verb {
     ///
     /// These only cause a warning: a misspelt, invalid or misplaced annotation; a CIDR with host
     /// bits set (its network is used); and two Egresses with the same static IP (both are
-    /// recorded).
+    /// applied).
     #[command(after_help = "\
 Examples:
   holdfast apply -f pools.yaml -f apps/
@@ -168,7 +168,7 @@ Columns:
     Pool(Noun<pool::PoolVerb>),
     /// Show each Pod's floating IP, its Node, and why it does not work
     ///
-    /// A floating IP is a static IP that needs no change of IPAM: the Pod's Node hosts it, and
+    /// A floating IP belongs to one Pod, and needs no change of IPAM: the Pod's Node hosts it, and
     /// translates it to the Pod's own IP. A Pod asks for one with the annotation
     /// holdfast.dev/floating-ip-pools, which names an ExternalIPPool that has the annotation
     /// holdfast.dev/floating: "true".
@@ -200,7 +200,7 @@ Examples:
     Release(Client<grant::ReleaseArgs>),
     /// Show past owners of an IP, or the Nodes that hosted it
     ///
-    /// Each row is an interval during which an IP was held, attached to a Pod's container or
+    /// Each row is an interval during which an IP was allocated, attached to a Pod's container or
     /// assigned to a Node, or a Pod was bound to an ordinal. The newest comes first. -o wide adds the
     /// milliseconds, revision and cause of both ends, and the container of an attachment.
     ///
@@ -243,7 +243,7 @@ Why a Node cannot host an egress IP:
   {}
 
 Examples:
-  holdfast explain 10.0.0.7                     who holds this IP, or why nobody does
+  holdfast explain 10.0.0.7                     who has this IP, or why nobody does
   holdfast explain 192.0.2.10:5123              the Pod that uses this source port
   holdfast explain shop/kafka                   a StatefulSet or a Pod
   holdfast explain shop/web-0 --to 192.0.2.1    the Pod's source IP for this destination
@@ -347,12 +347,12 @@ Examples:
     /// Move a network from whereabouts or host-local without renumbering
     ///
     /// This reads the IPs of running Pods from their network-status annotation and `status.podIPs`,
-    /// and prints a plan: the IPPools for the network's ranges, the new configuration, each holder,
+    /// and prints a plan: the IPPools for the network's ranges, the new configuration, each Pod,
     /// and conflicts. The exit code is 1 if there are conflicts.
     ///
-    /// With --apply it creates the pools, waits until the controller has recorded every holder, and
+    /// With --apply it creates the pools, waits until the controller has imported every IP, and
     /// then switches the network to holdfast-ipam, together with all networks that have the same
-    /// ranges. For the default network it names the pools in the holders' Namespaces instead. No
+    /// ranges. For the default network it names the pools in the Pods' Namespaces instead. No
     /// Pod is restarted.
     #[command(after_help = "\
 Examples:

@@ -40,7 +40,7 @@ With the Egress gateway:
                 sessions that are down, and settings to correct
 
 With the Egress gateway and -o wide:
-  SOURCE        what declared the Node
+  SOURCE        where the Node came from: kubernetes, manifests:NAME or api
   LEASE         the longest that the Node's lease may still last, by the leader's clock
   WITNESS       whether the agent vouches for other Nodes' leases while there is no leader")]
     List {
@@ -72,9 +72,9 @@ With the Egress gateway and -o wide:
         #[command(flatten)]
         options: ListOptions,
     },
-    /// Declare that a Node is powered off or isolated, and release the IPs that its Pods held
+    /// Declare that a Node is powered off or isolated, and release the IPs of its Pods
     ///
-    /// All attachments on the Node end, and IPs that were kept because its Pods might still be
+    /// All attachments on the Node end, and IPs that were set aside because its Pods might still be
     /// running are released, so replacement Pods can start. First make sure that the Node is really
     /// down: a Pod that keeps running would share its IP with the next owner.
     ///

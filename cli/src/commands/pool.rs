@@ -20,11 +20,10 @@ pub enum PoolVerb {
     /// List pools with their usage
     #[command(after_long_help = "\
 Columns:
-  KEPT                part of USED: set aside, and refused to other owners
+  SET-ASIDE           IPs of absent owners: part of USED if others never get them, or else of FREE
   LARGEST-FREE-RUN    the longest run of consecutive free IPs in one range
 
 With -o wide:
-  COOLING             part of FREE: set aside, but other owners get them if no other IP is free
   HEADROOM            part of FREE: room for a StatefulSet's block to grow
   RANGES              the ranges of the pool
 
@@ -50,9 +49,9 @@ With -o wide:
     },
     /// Draw a map of a pool's allocated IPs and their owners
     ///
-    /// The 26 owners with the most IPs get a letter each. In a large pool, lines without a held IP
-    /// are left out. If too many remain, each cell covers several IPs: it has a letter if one owner
-    /// has all that are held, and otherwise its shade shows how many are.
+    /// The 26 owners with the most IPs get a letter each. In a large pool, lines without an
+    /// allocated IP are left out. If too many remain, each cell covers several IPs: it has a letter
+    /// if one owner has all that are allocated, and otherwise its shade shows how many are.
     ///
     /// With -o json or -o yaml, the output is that of `pool get`.
     Map {
@@ -73,10 +72,9 @@ impl ListView for v1::Pool {
         "NAME",
         "TOTAL",
         "USED",
-        "KEPT",
+        "SET-ASIDE",
         "FREE",
         "LARGEST-FREE-RUN",
-        "COOLING",
         "HEADROOM",
         "RANGES",
         "STATE",
@@ -86,7 +84,7 @@ impl ListView for v1::Pool {
         "NAME",
         "TOTAL",
         "USED",
-        "KEPT",
+        "SET-ASIDE",
         "FREE",
         "LARGEST-FREE-RUN",
         "STATE",
@@ -100,10 +98,9 @@ impl ListView for v1::Pool {
         let counts = [
             self.total,
             self.used,
-            self.kept,
+            self.kept + self.cooling,
             self.free,
             self.largest_free_run,
-            self.cooling,
             self.headroom,
         ];
 

@@ -155,7 +155,7 @@ impl<'a> PoolMap<'a> {
                 if !selected.contains(&(number + 1))
                     && let Some(skipped) = find_piece(*range, size, number + 1)
                 {
-                    lines.push((skipped.first(), "(none held)".to_owned()));
+                    lines.push((skipped.first(), "(none allocated)".to_owned()));
                 }
             }
         }
@@ -187,7 +187,8 @@ impl Display for PoolMap<'_> {
         );
         writeln!(
             f,
-            "{kind} {name}: {size}, {used} used, {kept} kept, {cooling} cooling"
+            "{kind} {name}: {size}, {used} used, {} set aside",
+            kept + cooling
         )?;
 
         let scale = self.choose_scale();
@@ -201,15 +202,15 @@ impl Display for PoolMap<'_> {
         let full = if scale == 1 {
             "other owner"
         } else {
-            "all held"
+            "all allocated"
         };
         for (symbol, meaning) in [
             ('█', full),
             ('▓', "half or more"),
             ('░', "some"),
             ('+', "headroom"),
-            ('×', "withheld"),
-            ('·', "not held"),
+            ('×', "excluded"),
+            ('·', "not allocated"),
         ] {
             if lines.iter().any(|(_, cells)| cells.contains(symbol)) {
                 legend.push(format!("{symbol} {meaning}"));
@@ -225,7 +226,7 @@ impl Display for PoolMap<'_> {
         if self.owners.is_empty() {
             return Ok(());
         }
-        let mut table = Table::new(&["LETTER", "HELD", "OWNER"]);
+        let mut table = Table::new(&["LETTER", "IPS", "OWNER"]);
         for (letter, (owner, count)) in LETTERS.chars().zip(&self.owners) {
             table.push(vec![letter.to_string(), count.to_string(), owner.clone()]);
         }
@@ -300,9 +301,9 @@ mod tests {
             "10.0.0.2   ·A·B",
             "10.0.1.7   ·",
             "",
-            "LETTER   HELD   OWNER",
-            "A        1      web",
-            "B        1      db",
+            "LETTER   IPS   OWNER",
+            "A        1     web",
+            "B        1     db",
         ];
         assert_eq!(draw(&["10.0.0.2-5", "10.0.1.7"], &own(&held)), expected);
     }
@@ -314,7 +315,7 @@ mod tests {
         let lines = draw(&[huge, "fd01::-fdff::"], &held);
 
         assert!(lines[0].contains(" ·A·"), "{lines:#?}");
-        assert!(lines[1].starts_with("fd00::40 ") && lines[1].ends_with("(none held)"));
+        assert!(lines[1].starts_with("fd00::40 ") && lines[1].ends_with("(none allocated)"));
         assert!(lines[2].ends_with("··B"), "{lines:#?}");
     }
 
@@ -330,6 +331,6 @@ mod tests {
 
         assert_eq!(lines.iter().position(String::is_empty), Some(LINES_MAX));
         assert!(lines[15].ends_with(&format!("█{}", "Z".repeat(24))));
-        assert_eq!(lines.last().expect("owners"), "Z        96     4000");
+        assert_eq!(lines.last().expect("owners"), "Z        96    4000");
     }
 }

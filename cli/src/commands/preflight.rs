@@ -31,7 +31,7 @@ pub fn format_help() -> String {
 #[derive(Args, Clone, Debug)]
 pub struct PreflightArgs {
     /// Check the kubeconfig's cluster for this controller StatefulSet. A mode as the value stands
-    /// for --mode [default: holdfast/holdfast]
+    /// for --mode [without a value: holdfast/holdfast]
     #[arg(long, value_name = "NAMESPACE/NAME", value_parser = TargetParser)]
     #[arg(require_equals = true, hide_possible_values = true)]
     #[arg(required_unless_present = "mode")]

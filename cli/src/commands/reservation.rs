@@ -25,7 +25,7 @@ Phases:
   Pending        has no IPs yet, and is waiting
   Partial        has some IPs, and is waiting for the rest
   Granted        has all its IPs
-  Releasing      the StatefulSet is deleted, but IPs are still held or Pods are still bound
+  Releasing      the StatefulSet is deleted, but IPs are still allocated or Pods are still bound
   Progressing    a large change is being applied over several log entries
 
 SET@NETWORK is the reservation of a StatefulSet on a Multus network, and ipamclaim:NAME that of an IPAMClaim.
@@ -34,7 +34,7 @@ SET@floating_ip has its floating IPs. Granted does not mean that they work: see 
 With -o wide:
   HEADROOM       the free IPs that a block can grow into
   RETAINED       the ordinals that keep IPs without using them, and until when
-  WAITING        the REASON in full")]
+  MESSAGE        the REASON in full")]
     List {
         /// Only reservations in this namespace
         #[arg(short, long, conflicts_with = "all_namespaces")]
@@ -44,8 +44,8 @@ With -o wide:
     },
     /// Show one reservation with the IPs and Pod of each ordinal
     ///
-    /// An IP marked (former) has been replaced by one from another pool, and is kept while a Pod
-    /// may still use it. Floating IPs are also shown as in `floating list`.
+    /// An IP marked (former) has been replaced by one from another pool, and stays allocated while
+    /// a Pod may still use it. Floating IPs are also shown as in `floating list`.
     Get {
         #[command(flatten)]
         name: StatefulSetName,
@@ -107,7 +107,7 @@ impl ListView for v1::Reservation {
         "HEADROOM",
         "RETAINED",
         "REASON",
-        "WAITING",
+        "MESSAGE",
     ];
     const USUAL_HEADERS: &'static [&'static str] = &[
         "STATEFULSET",
@@ -178,7 +178,7 @@ impl ListView for v1::Reservation {
         let Some(wait) = &self.waiting else {
             return vec![table];
         };
-        let mut waiting = Table::new(&["WAITING"]);
+        let mut waiting = Table::new(&["MESSAGE"]);
         waiting.push(vec![wait.text.clone()]);
         vec![waiting, table]
     }

@@ -20,7 +20,8 @@ use crate::failure::Failure;
 pub enum SetAsideVerb {
     /// List the IPs that wait for an absent owner
     #[command(after_long_help = "\
-A strict IP is refused to all other owners. Any other goes to another owner only if its pool has no free IP.
+OTHERS-GET-IT is `never`, or `last` if another owner gets the IP when its pool has no other free one.
+An IP in quarantine can go to other owners in its Namespace.
 IPs that are in use have no end and cannot be freed, so only --reason in-use lists them.")]
     List {
         #[command(flatten)]
@@ -94,10 +95,16 @@ impl Filter {
 }
 
 impl ListView for v1::SetAsideAddress {
-    const HEADERS: &'static [&'static str] =
-        &["ADDRESS", "POOL", "OWNER", "STRICT", "UNTIL", "REASON"];
+    const HEADERS: &'static [&'static str] = &[
+        "ADDRESS",
+        "POOL",
+        "OWNER",
+        "OTHERS-GET-IT",
+        "UNTIL",
+        "REASON",
+    ];
     const USUAL_HEADERS: &'static [&'static str] =
-        &["ADDRESS", "OWNER", "STRICT", "UNTIL", "REASON"];
+        &["ADDRESS", "OWNER", "OTHERS-GET-IT", "UNTIL", "REASON"];
 
     fn id(&self) -> String {
         self.address.clone()
@@ -108,12 +115,12 @@ impl ListView for v1::SetAsideAddress {
             .owner
             .as_ref()
             .map_or_default(|owner| owner.text.clone());
-        let strict = if self.strict { "yes" } else { "no" };
+        let others_get_it = if self.strict { "never" } else { "last" };
         vec![vec![
             self.address.clone(),
             self.pool.clone(),
             owner,
-            strict.to_owned(),
+            others_get_it.to_owned(),
             self.until.clone(),
             self.reason.clone(),
         ]]

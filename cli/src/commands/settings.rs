@@ -88,7 +88,7 @@ struct Named {
     /// hold [initially: none]
     #[arg(long, value_name = "N")]
     rules_hold: Option<u32>,
-    /// The longest that an IP is kept for a deleted Pod that may still be running, 0s to 365d
+    /// The longest that an IP is set aside for a deleted Pod that may still be running, 0s to 365d
     /// [initially: 7d]
     ///
     /// A change applies to Pods that are lost afterwards. It does not limit how long an attachment

@@ -346,7 +346,7 @@ fn print_summary(
     if status.lost_pod_addresses > 0 {
         let addresses = counted(status.lost_pod_addresses, "address is", "addresses are");
         lines.push(format!(
-            "{addresses} kept for Pods that were deleted but may still be running"
+            "{addresses} set aside for Pods that were deleted but may still be running"
         ));
     }
     if status.set_aside_addresses > 0 {

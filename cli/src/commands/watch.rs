@@ -15,7 +15,7 @@ use crate::failure::Failure;
 /// See `holdfast watch --help`.
 #[derive(Args, Clone, Debug)]
 pub struct WatchArgs {
-    /// Start after this revision; 0 prints all retained changes [default: only new changes]
+    /// Start after this revision; 0 prints the whole history [default: only new changes]
     #[arg(long, value_name = "REVISION")]
     after: Option<u64>,
     /// Only changes to this IP

@@ -52,7 +52,7 @@ The user's own ConfigMap can get one at any time, so only manageNetworks without
 {{- if and $values.agent.networks (not $hasIpam) }}
   {{- /* Networks that were installed earlier may still be on the Nodes. */ -}}
   {{- $hostNetwork = or $hostNetwork $hadHostNetwork }}
-  {{- include "holdfast.warn" (list . "no agent installs agent.networks, so Pods get no static IPs from them. Set agent.enabled=true,agent.ipam=true.") }}
+  {{- include "holdfast.warn" (list . "no agent installs agent.networks, so Pods get no interface IPs from them. Set agent.enabled=true,agent.ipam=true.") }}
 {{- end }}
 {{- /* The agents' IPs depend on the replicas, so those must not depend on the Node of a DNS Pod. */ -}}
 {{- $avoidsDns := or $hostNetwork $values.agent.enabled }}

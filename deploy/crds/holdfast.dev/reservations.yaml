@@ -141,7 +141,7 @@ spec:
                 description: True if ips has only the first 10,000 ranges.
                 type: boolean
               phase:
-                description: "Pending: no address is reserved yet. Partial: some addresses are reserved. Granted: all addresses are reserved. Releasing: no address is needed any more, but some are still held."
+                description: "Pending: no address is reserved yet. Partial: some addresses are reserved. Granted: all addresses are reserved. Releasing: no address is needed any more, but some are still allocated."
                 type: string
               replicas:
                 description: Number of replicas that need addresses.

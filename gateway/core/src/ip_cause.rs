@@ -99,7 +99,7 @@ pub enum IpCause {
     // The IP may still have another host.
     #[error("Node {0} may still host it")]
     AwaitsRelease(Name),
-    #[error("its agent has not released an earlier placement of the IP")]
+    #[error("its agent has not released an earlier assignment of the IP")]
     AwaitsOwnRelease,
     #[error("Node {node} may still host it, until its long lease of {seconds} s expires")]
     LongLease { node: Name, seconds: u64 },

@@ -102,7 +102,7 @@ impl Claims<'_> {
             let missing = left_out(&live.status);
             if missing > 0 {
                 let why = format!(
-                    "status.ipAddresses is truncated and lacks {missing} held addresses; of those, only addresses \
+                    "status.ipAddresses is truncated and lacks {missing} allocated addresses; of those, only addresses \
                      used by running Pods are imported"
                 );
                 claims.left_out.push((key, why));
@@ -623,7 +623,7 @@ mod tests {
         };
         assert!(
             *pool == Key::cluster(Kind::IpPool, "p".into())
-                && why.contains("lacks 7 held addresses"),
+                && why.contains("lacks 7 allocated addresses"),
             "{why}"
         );
     }

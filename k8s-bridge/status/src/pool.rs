@@ -227,13 +227,13 @@ fn build_conditions(ledger: &Ledger, id: &PoolId, row: &PoolRow, usage: Usage) -
     let changed = pool_changed(ledger, id, row).at;
     let kept = match usage.closed {
         0 => String::new(),
-        1 => "; 1 is kept for its previous owner".to_owned(),
-        closed => format!("; {closed} are kept for their previous owners"),
+        1 => "; 1 is set aside for its previous owner".to_owned(),
+        closed => format!("; {closed} are set aside for their previous owners"),
     };
     let exhausted = if usage.free == 0 {
         let message = match usage.total {
             0 => "the pool has no allocatable addresses".to_owned(),
-            1 if usage.closed == 0 => "the pool's only address is held".to_owned(),
+            1 if usage.closed == 0 => "the pool's only address is allocated".to_owned(),
             1 => "the pool's only address is not free".to_owned(),
             total => format!("none of {total} addresses is free"),
         };
@@ -297,8 +297,8 @@ fn suggest_inheritance(ledger: &Ledger, id: &PoolId, waiting: &Waiting) -> &'sta
 
     let are_external = id.kind == PoolKind::ExternalIpPool && with.kind == id.kind;
     if are_external && !ledger.tables().pools().contains_key(with) {
-        "; that pool is deleted, but its IPs are still held: a floating pool inherits them \
-         if it admits the Namespaces of all their holders"
+        "; that pool is deleted, but its IPs are still allocated: a floating pool inherits them \
+         if it admits the Namespaces of all their owners"
     } else {
         ""
     }

@@ -53,7 +53,7 @@ pub fn cut_to_size(status: &mut IpPoolStatus, largest: usize) -> Result<bool, se
     let left_out = all - status.ip_addresses.len();
     let are = if left_out == 1 { "is" } else { "are" };
     let note = format!(
-        "; the list is truncated: {left_out} of the {all} held addresses {are} omitted; `holdfast grant list` shows \
+        "; the list is truncated: {left_out} of the {all} allocated addresses {are} omitted; `holdfast grant list` shows \
          all of them"
     );
     if let Some(ready) = status
@@ -179,7 +179,7 @@ mod tests {
         let left_out = 1_000 - kept;
         assert!(
             message.contains(&format!(
-                "{left_out} of the 1000 held addresses are omitted"
+                "{left_out} of the 1000 allocated addresses are omitted"
             )),
             "{message}"
         );

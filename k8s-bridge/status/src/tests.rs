@@ -714,7 +714,7 @@ fn an_address_that_waits_says_why_and_stays_in_the_spec_if_asked_for() {
     assert_eq!(
         lines(&status_of(row, Vec::new()).conditions),
         [
-            "IPAllocated False AllocationError: waiting: 1.1.1.2 is held by Egress first",
+            "IPAllocated False AllocationError: waiting: 1.1.1.2 is allocated to Egress first",
             "IPAssigned False AssignmentError: no address is allocated",
         ]
     );

@@ -125,7 +125,7 @@ pub struct Flags {
         value_name = "TOKEN"
     )]
     pub(super) cluster_token: Option<String>,
-    /// Placement policy for egress IPs: sticky, spread or consistent-hash. Applies only at
+    /// How egress IPs are assigned to Nodes: sticky, spread or consistent-hash. Applies only at
     /// bootstrap; change it later with `holdfast settings set` [default: sticky]
     #[arg(long, env = "HOLDFAST_POLICY")]
     pub(super) policy: Option<String>,

@@ -155,10 +155,7 @@ impl ExplainQuery {
         });
 
         let one = |(pod, addresses): (String, Vec<v1::HeldAddress>)| {
-            let text = format!(
-                "holds {}, allocated by Antrea",
-                format_addresses(&addresses)
-            );
+            let text = format!("has {}, allocated by Antrea", format_addresses(&addresses));
             v1::Explanation {
                 addresses,
                 ..new_explanation("Pod", &pod, text)
@@ -237,14 +234,14 @@ fn explain_pool(ledger: &Ledger, id: &PoolId) -> Option<v1::Explanation> {
     }
     if let Some(quota) = shown.quota {
         text = format!(
-            "{text}; each Namespace may hold {}{}",
+            "{text}; each Namespace may have {}{}",
             counted(quota, "address", "addresses"),
             format_top_namespaces(ledger, id)
         );
     }
     let (held, more) = list_retired_holders(ledger, id, shown.retired_held);
     if !held.is_empty() {
-        text = format!("{text}; still held: {}{more}", held.join(", "));
+        text = format!("{text}; still allocated: {}{more}", held.join(", "));
     }
 
     Some(v1::Explanation {
@@ -269,7 +266,7 @@ fn format_top_namespaces(ledger: &Ledger, id: &PoolId) -> String {
     }
 }
 
-/// Lists the holders in a pool's retired ranges, as `10.0.0.7 by vm`, and says how many more there
+/// Lists the holders in a pool's retired ranges, as `10.0.0.7 to vm`, and says how many more there
 /// are.
 fn list_retired_holders(ledger: &Ledger, id: &PoolId, total: u64) -> (Vec<String>, String) {
     let tables = ledger.tables();
@@ -281,7 +278,7 @@ fn list_retired_holders(ledger: &Ledger, id: &PoolId, total: u64) -> (Vec<String
     let grants = ranges.flat_map(|range| tables.grants().range(range.first()..=range.last()));
     let grants = grants.filter(|(_, row)| row.pool == *id).take(NAMED_MAX);
     let held: Vec<String> = grants
-        .map(|(address, row)| format!("{address} by {}", row.holder))
+        .map(|(address, row)| format!("{address} to {}", row.holder))
         .collect();
     let more = total.saturating_sub(held.len() as u64);
     (
@@ -306,7 +303,7 @@ fn explain_reservation(ledger: &Ledger, id: &ReservationId) -> Option<v1::Explan
         .collect();
     let former = ledger.holdings(id).iter().filter(|it| it.former).count();
     let mut text = format!(
-        "is {}: it holds {}",
+        "is {}: it has {}",
         shown.phase,
         format_blocks(&shown, u32::try_from(former).unwrap_or(u32::MAX))
     );
@@ -429,7 +426,7 @@ fn explain_pod(ledger: &Ledger, namespace: &Name, name: &Name) -> Option<v1::Exp
             });
             format!("is bound to ordinal {ordinal} of StatefulSet {id}, and {usage}{wait}")
         }
-        None => format!("holds {holds}"),
+        None => format!("has {holds}"),
     };
     if let Some(pod) = ledger.tables().floating().get(&uid) {
         text.push_str(&describe_floating_ips(ledger, &pod.node, |ip| {
@@ -465,7 +462,7 @@ fn explain_owner(ledger: &Ledger, name: &Name) -> Option<v1::Explanation> {
             .into_iter()
             .take(ADDRESSES_MAX),
     );
-    let text = format!("holds {}", format_addresses(&addresses));
+    let text = format!("has {}", format_addresses(&addresses));
     (!addresses.is_empty()).then(|| v1::Explanation {
         addresses,
         ..new_explanation("Owner", name, text)

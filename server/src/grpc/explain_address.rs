@@ -101,7 +101,7 @@ fn explain_held_address(
 ) -> v1::Explanation {
     let held = views::encode_held_address(ledger, address, row);
     let mut text = format!(
-        "in {} is held by {}; it has been held since {}, revision {}",
+        "in {} is allocated to {}; it has been allocated since {}, revision {}",
         held.pool, row.holder, held.since, held.revision
     );
     if let Some(pod) = &held.pod {
@@ -215,7 +215,7 @@ fn explain_free_address(ledger: &Ledger, address: IpAddr, state: &IpState) -> v1
             ),
         )
     } else if let Some((pool, why)) = left_out() {
-        (pool, format!("is never allocated by {pool}: {why}"))
+        (pool, format!("is excluded from {pool}: {why}"))
     } else {
         return new_explanation("Address", &address, "is in no pool");
     };
@@ -257,7 +257,7 @@ fn describe_free_address(
     let is_exclusive =
         matches!(state, IpState::SetAside(set_aside) if set_aside.strength.is_exclusive());
     if !is_exclusive && let Some(why) = ledger.withheld(address) {
-        return format!("is never allocated by {pool}: {why}");
+        return format!("is excluded from {pool}: {why}");
     }
 
     if let IpState::SetAside(set_aside) = state {

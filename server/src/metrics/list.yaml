@@ -350,7 +350,7 @@
       labels: {pool: []}
       panel: Pool size
     - name: pool_addresses
-      help: IPs in the pool by state (free includes cooling, and used includes kept)
+      help: IPs in the pool by state (kept and cooling are set aside, and part of used and free respectively)
       labels: {pool: [], state: [used, kept, free, cooling]}
       panel: IPs by state
     - name: pool_largest_free_run
@@ -427,7 +427,7 @@
       shown_by:
         holdfast_history_trimmed_total: [0, 1]
 
-- title: Egress IP placement
+- title: Egress IP assignment
   source: replica
   dashboard: addresses
   per_pod: false
@@ -672,7 +672,7 @@
       labels: {state: [active, withdrawn, restarting, vanished]}
       panel: Agent sessions
     - name: gateway_addresses
-      help: Egress IPs by state (realised means configured on a Node)
+      help: Egress IPs by state (realised means hosted, and unplaced means unassigned)
       labels: {state: [realised, unplaced, pending, blocked]}
       panel: Egress IPs by state
     - name: gateway_floating_ips

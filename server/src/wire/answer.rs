@@ -148,19 +148,19 @@ fn encode_note(action: &Action, note: &Note) -> v1::Reason {
         ),
         Note::NotHeld {
             held_by_uid: None, ..
-        } => new_reason("NotHeld", &"it holds no address: nothing changed"),
+        } => new_reason("NotHeld", &"it has no address: nothing changed"),
         Note::NotHeld {
             held_by_uid: Some(uid),
             ..
         } => new_reason(
             "NotHeld",
-            &format_args!("the holder has a different UID, {uid:?}: nothing changed"),
+            &format_args!("the owner has a different UID, {uid:?}: nothing changed"),
         ),
         Note::WasCooling { former } => v1::Reason {
             holder: Some(holder(former)),
             ..new_reason(
                 "WasCooling",
-                &format_args!("{former} held it within the pool's cool-down"),
+                &format_args!("{former} had it within the pool's cool-down"),
             )
         },
         Note::WasHeadroom { of } => new_reason(
@@ -182,7 +182,7 @@ fn encode_note(action: &Action, note: &Note) -> v1::Reason {
             let held = counted(*held, "address is", "addresses are");
             new_reason(
                 "Retired",
-                &format_args!("{held} still held: the pool is retired until they are freed"),
+                &format_args!("{held} still allocated: the pool is retired until they are freed"),
             )
         }
         Note::Conflict(conflict) => new_reason("Conflict", conflict),
@@ -381,7 +381,7 @@ pub fn subject(action: &Action) -> (String, String) {
         Action::Fence(it) => of("Node", &it.node),
         Action::Pin(it) => of("Egress", &it.egress),
         Action::Unpin(it) => of("Egress", &it.egress),
-        Action::Rebalance(_) => of("", "placements"),
+        Action::Rebalance(_) => of("", "assignments"),
         Action::PutSettings(_) | Action::PutAllocationOrder(_) => of("", "settings"),
         Action::Sweep(it) => it
             .gone

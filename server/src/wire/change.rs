@@ -323,7 +323,7 @@ fn describe_move_reason(reason: MoveReason) -> &'static str {
         MoveReason::Pin => "pinned",
         MoveReason::Rebalance => "rebalanced",
         MoveReason::Recomputed => "recomputed",
-        MoveReason::AddressGone => "the Egress no longer holds the address",
+        MoveReason::AddressGone => "the Egress no longer has the address",
     }
 }
 
@@ -360,7 +360,7 @@ fn describe_named_addresses(user: &AddressUser, addresses: &[IpAddr]) -> String 
 #[expect(clippy::too_many_lines, reason = "one arm for each event")]
 fn describe_event(event: &Event) -> String {
     match event {
-        Event::Put(object) => format!("{} declared", format_object(object, None)),
+        Event::Put(object) => format!("{} applied", format_object(object, None)),
         Event::Deleted(object) => format!("{} deleted", format_object(object, None)),
         Event::Waits {
             object,
@@ -428,7 +428,7 @@ fn describe_event(event: &Event) -> String {
         } => {
             format!("StatefulSet {id} ordinal {ordinal} no longer retained")
         }
-        Event::Cooled { address } => format!("{address} finished its cool-down"),
+        Event::Cooled { address } => format!("{address} is no longer set aside"),
         Event::PodLost { address, pod, node } => {
             let node = node
                 .as_ref()
@@ -535,10 +535,12 @@ fn describe_event(event: &Event) -> String {
             node,
             drained: false,
         } => format!("Node {node} no longer drained"),
-        Event::Retired { pool, held: 0 } => format!("retired {pool} has no held addresses left"),
+        Event::Retired { pool, held: 0 } => {
+            format!("retired {pool} has no allocated addresses left")
+        }
         Event::Retired { pool, held } => {
             format!(
-                "{pool} retired, {} still held",
+                "{pool} retired, {} still allocated",
                 counted(*held, "address", "addresses")
             )
         }
@@ -610,7 +612,7 @@ fn describe_session(session: &Session) -> String {
 }
 
 fn format_cool_down(until: Option<Millis>) -> String {
-    until.map_or_default(|until| format!(", in cool-down until {}", time(until)))
+    until.map_or_default(|until| format!(", set aside until {}", time(until)))
 }
 
 /// The holder may be the same, with a new UID, pool, or role of the address.
@@ -623,7 +625,9 @@ fn describe_transfer(address: IpAddr, pool: &PoolId, from: &Holder, to: &Holder)
             },
         ) if from.to_string() == to.to_string() && former != is_former => {
             if *is_former {
-                format!("{address} of {to} is superseded, and kept while a Pod may use it")
+                format!(
+                    "{address} of {to} is superseded, and stays allocated while a Pod may use it"
+                )
             } else {
                 format!("{address} is the current address of {to} again")
             }
@@ -767,7 +771,7 @@ mod tests {
             (
                 ordinal(0, false),
                 ordinal(0, true),
-                "of StatefulSet db/pg ordinal 0 is superseded, and kept while a Pod may use it",
+                "of StatefulSet db/pg ordinal 0 is superseded, and stays allocated while a Pod may use it",
             ),
             (
                 ordinal(0, true),

@@ -186,7 +186,7 @@ impl Ledger {
         if last.is_some_and(|(last, _)| last.namespace == id.namespace) {
             let most = ReserveSpec::PER_NAMESPACE_MAX;
             let allowed = format!(
-                "a Namespace with fewer than {most} StatefulSets that hold or request addresses"
+                "a Namespace with fewer than {most} StatefulSets that have or request addresses"
             );
             return Err(malformed("metadata.namespace", &id.namespace, &allowed));
         }

@@ -197,7 +197,7 @@ pub const ALL: [Annotation; 34] = [
         name: annotations::QUOTA,
         examples: &["0", "4"],
         objects: POOLS,
-        text: "How many of the pool's IPs each Namespace may hold.",
+        text: "How many of the pool's IPs each Namespace may have.",
         default: "unlimited",
         fallback: LAST_VALID,
     },

@@ -68,7 +68,11 @@ impl Flag {
         // Where the code resolves a variable or a default itself, the help text names it in clap's
         // notation.
         let variable = take_note(&mut text, "[env: ");
-        let default = take_note(&mut text, "[default: ");
+        let mut default = take_note(&mut text, "[default: ");
+        let implied = take_note(&mut text, "[without a value: ");
+        if !implied.is_empty() {
+            default = format!("`{implied}` if given without a value");
+        }
         // The defaults of settings have their own column, which is filled from the ledger's
         // constants.
         take_note(&mut text, "[initially: ");
@@ -119,14 +123,9 @@ pub fn row(arg: &Arg) -> [String; 4] {
             .map(|alias| format!("`--{alias}`")),
     );
     let possible = arg.get_possible_values();
-    let is_switch = possible.iter().any(|value| value.get_name() == "true");
     let default = match default.as_str() {
         "" if arg.is_required_set() => "required".to_owned(),
         "" => String::new(),
-        // A switch has its default when it is absent.
-        value if arg.is_require_equals_set() && !is_switch => {
-            format!("`{value}` if given without a value")
-        }
         words if words.contains(' ') => words.to_owned(),
         value => code(value),
     };

@@ -262,7 +262,7 @@ impl DataPlane {
             .held_ips()
             .any(|address| !plan.exits.contains_key(&address));
         if has_leftovers {
-            debug!("keeping removed IPs fenced until the next pass");
+            debug!("keeping removed IPs in the lease filter until the next pass");
             self.failpoints.stop_if_set("unmapped");
         }
         self.install_addresses(&plan, &taken);

@@ -55,7 +55,7 @@ fn is_supported(netlink: &Netlink) -> bool {
         let mut trial = Transaction::begin();
         trial.ensure_table(&build_table(&Networks::default(), &BTreeMap::new()));
         trial.remove_table(TABLE);
-        let why = "without CONFIG_NF_TABLES_ARP, a second interface on the LAN is not fenced unless it has an address";
+        let why = "without CONFIG_NF_TABLES_ARP, the lease filter misses a second interface on the LAN unless it has an address";
         trial
             .commit(netlink)
             .inspect_err(|error| warn!(%error, "{why}"))

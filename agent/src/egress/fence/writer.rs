@@ -120,8 +120,7 @@ impl Writer {
             transaction.flush_set(TABLE, "granted");
         }
 
-        let needed =
-            "fencing needs a kernel with CONFIG_NETFILTER_EGRESS and CONFIG_NF_TABLES_NETDEV";
+        let needed = "the lease filter needs a kernel with CONFIG_NETFILTER_EGRESS and CONFIG_NF_TABLES_NETDEV";
         let explain = |error| {
             if had_rule {
                 error

@@ -167,7 +167,7 @@ impl Session {
                     .map_or(0, |(count, _)| count)
                     .saturating_add(1);
                 if count <= COMMIT_FAILURES_MAX {
-                    warn!(%error, will_retry = true, "failed to program the fence");
+                    warn!(%error, will_retry = true, "failed to update the lease filter");
                 }
                 self.commit_failures = Some((count, error.to_string()));
             }

@@ -57,7 +57,7 @@ const STDIN_BUFFER_BYTES: usize = 64 << 10;
 /// The StatefulSet to restore.
 #[derive(Args, Clone, Debug)]
 pub struct Target {
-    /// Restore all replicas of this StatefulSet in their existing volumes [default:
+    /// Restore all replicas of this StatefulSet in their existing volumes [without a value:
     /// holdfast/holdfast]
     #[arg(long, help_heading = "Kubernetes", value_name = "NAMESPACE/NAME", conflicts_with_all = ["data_dir", "address"])]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "holdfast/holdfast")]

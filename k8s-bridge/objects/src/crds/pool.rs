@@ -53,7 +53,7 @@ fn ip_address_schema() -> Value {
         ),
         "name": described(text(), "The owner's name, if it is neither a Pod nor a StatefulSet."),
     });
-    let phase = "Reserved: held for a StatefulSet ordinal that has no Pod. Allocated: in use.";
+    let phase = "Reserved: belongs to a StatefulSet ordinal that has no Pod. Allocated: in use.";
     object(
         &[],
         json!({"ipAddress": text(), "phase": described(text(), phase), "owner": object(&[], owner)}),

@@ -74,7 +74,7 @@ fn status_schema() -> Value {
         "revision": described(int64(), "The ledger revision that this status reflects."),
     });
     let phase = "Pending: no address is reserved yet. Partial: some addresses are reserved. Granted: all addresses \
-         are reserved. Releasing: no address is needed any more, but some are still held.";
+         are reserved. Releasing: no address is needed any more, but some are still allocated.";
 
     object(
         &[],

@@ -40,7 +40,7 @@ conditions:
     object: IPAMClaim
     status: "True"
     reason: SuccessfulAllocation
-    meaning: The claim holds the IPs in `status.ips`.
+    meaning: The claim has the IPs in `status.ips`.
   - condition: IPsAllocated
     object: IPAMClaim
     status: "False"
@@ -240,7 +240,7 @@ conditions:
     object: Reservation
     status: "False"
     reason: Releasing
-    meaning: The StatefulSet needs no IPs any more. Some are held until their retention ends or their Pods are gone.
+    meaning: The StatefulSet needs no IPs any more. Some stay allocated until their retention ends or their Pods are gone.
   - condition: Granted
     object: Reservation
     status: "False"
@@ -441,7 +441,7 @@ commandRejections:
     meaning: An assignment changed after the revision given with `--at`.
     remedy: Retry with the current revision.
   - reason: Policy
-    meaning: The placement policy does not support the command.
+    meaning: The `policy` setting does not support the command.
     remedy: Change the policy first.
   - reason: NodeReady
     meaning: A Ready Node cannot be fenced.

@@ -627,7 +627,7 @@ impl AgentService {
             }
             Rejection::OtherPod { pod: other } if other.name != pod.name => {
                 AttachError::NotYet(format!(
-                    "Pod {} has the same identity and still holds its IPs",
+                    "Pod {} has the same identity and still has its IPs",
                     other.name
                 ))
             }

@@ -109,7 +109,7 @@ async fn everything_is_found_by_its_name() {
         (
             "10.0.0.10",
             "Address",
-            "in IPPool p is held by StatefulSet default/web ordinal 0; it has been held since",
+            "in IPPool p is allocated to StatefulSet default/web ordinal 0; it has been allocated since",
         ),
         ("10.0.0.10", "Address", "its Pod is default/web-0"),
         (
@@ -117,11 +117,11 @@ async fn everything_is_found_by_its_name() {
             "Address",
             "in IPPool p is free, and is headroom of StatefulSet default/web",
         ),
-        ("10.0.0.14", "Address", "is held by Pod default/alone"),
+        ("10.0.0.14", "Address", "is allocated to Pod default/alone"),
         (
             "10.0.0.15",
             "Address",
-            "is held by vm; it has been held since",
+            "is allocated to vm; it has been allocated since",
         ),
         ("10.0.0.19", "Address", "10.0.0.19 in IPPool p is free"),
         (
@@ -137,7 +137,7 @@ async fn everything_is_found_by_its_name() {
         (
             "198.51.100.1",
             "Address",
-            "is held by Egress out; it has been held since",
+            "is allocated to Egress out; it has been allocated since",
         ),
         ("198.51.100.1", "Address", "it is on Node a since revision"),
         ("192.0.2.1", "Address", "192.0.2.1 is in no pool"),
@@ -149,19 +149,19 @@ async fn everything_is_found_by_its_name() {
         (
             "default/web",
             "StatefulSet",
-            "is Granted: it holds 2 addresses (10.0.0.10-11); it is not waiting",
+            "is Granted: it has 2 addresses (10.0.0.10-11); it is not waiting",
         ),
         (
             "large",
             "StatefulSet",
-            "is Pending: it holds no address; it has been waiting since revision",
+            "is Pending: it has no address; it has been waiting since revision",
         ),
         (
             "default/web-0",
             "Pod",
             "is bound to ordinal 0 of StatefulSet default/web, and uses 10.0.0.10",
         ),
-        ("alone", "Pod", "Pod default/alone holds 10.0.0.14"),
+        ("alone", "Pod", "Pod default/alone has 10.0.0.14"),
         ("out", "Egress", "is on Node a since revision"),
         (
             "waits",
@@ -174,7 +174,7 @@ async fn everything_is_found_by_its_name() {
             "Node",
             "Node a is Ready, and hosts 1 of at most 1 egress IPs; it is at capacity",
         ),
-        ("vm", "Owner", "holds 10.0.0.15"),
+        ("vm", "Owner", "has 10.0.0.15"),
     ] {
         let found = explain(&served, what).await;
         let [it] = found.as_slice() else {
@@ -333,11 +333,11 @@ async fn an_unallocatable_address_is_explained() {
                 "10.0.0.25",
                 "is in no pool yet: it is in the spec of IPPool late, which has been waiting since revision",
             ),
-            ("10.0.0.1", "is never allocated by IPPool"),
+            ("10.0.0.1", "is excluded from IPPool"),
             ("10.0.0.1", "it is the gateway"),
             (
                 "198.51.100.0",
-                "is never allocated by ExternalIPPool x: it is the first address of a CIDR",
+                "is excluded from ExternalIPPool x: it is the first address of a CIDR",
             ),
             ("198.51.100.3", "it is the last address of a CIDR"),
             (
@@ -346,7 +346,7 @@ async fn an_unallocatable_address_is_explained() {
             ),
             (
                 "gone",
-                "is retired, 1 address still held; still held: 10.0.5.10 by keeper",
+                "is retired, 1 address still allocated; still allocated: 10.0.5.10 to keeper",
             ),
         ],
     )
@@ -405,14 +405,14 @@ async fn a_retained_address_shows_its_expiry() {
         &[
             (
                 "default/deleted",
-                "is Releasing: it holds 1 address (10.0.0.10); 1 ordinal is retained until 1970-01-08T",
+                "is Releasing: it has 1 address (10.0.0.10); 1 ordinal is retained until 1970-01-08T",
             ),
             ("10.0.0.10", "the ordinal is retained until 1970-01-08T"),
             (
                 "default/scaled",
-                "it is not waiting for anything; 1 ordinal is not wanted: retained",
+                "it is not waiting for anything; 1 ordinal is not needed: retained",
             ),
-            ("10.0.0.11", "the ordinal is not wanted: retained"),
+            ("10.0.0.11", "the ordinal is not needed: retained"),
         ],
     )
     .await;
@@ -448,14 +448,14 @@ async fn previous_addresses_and_many_blocks_are_counted() {
     expect(
         &served,
         &[
-            ("default/wide", "it holds 12 addresses (10.0.1.2, "),
+            ("default/wide", "it has 12 addresses (10.0.1.2, "),
             (
                 "default/wide",
                 "10.0.1.20 and 2 more blocks); it is not waiting for anything",
             ),
             (
                 "default/moves",
-                "it holds 1 address (10.0.2.10) and 1 previous address; it is not waiting for anything",
+                "it has 1 address (10.0.2.10) and 1 previous address; it is not waiting for anything",
             ),
         ],
     )
@@ -477,8 +477,8 @@ async fn a_pod_is_found_in_every_namespace() {
     expect(
         &served,
         &[
-            ("shell", "Pod tools/shell holds 10.0.0.10"),
-            ("probe", "Pod lab/probe holds"),
+            ("shell", "Pod tools/shell has 10.0.0.10"),
+            ("probe", "Pod lab/probe has"),
         ],
     )
     .await;
@@ -542,7 +542,7 @@ async fn a_pod_that_antrea_gave_an_address_is_found() {
     expect(
         &served,
         &[
-            ("db/pg", "Pod db/pg holds 10.0.0.12, allocated by Antrea"),
+            ("db/pg", "Pod db/pg has 10.0.0.12, allocated by Antrea"),
             ("pg", "Pod db/pg"),
         ],
     )

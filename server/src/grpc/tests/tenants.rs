@@ -38,11 +38,11 @@ async fn a_pool_shows_its_namespace_selector_and_top_namespaces() {
         .await;
     let told = explain(&served, "p").await.remove(0).text;
     assert!(
-        told.contains("each Namespace may hold 3 addresses (top Namespaces: default 2)"),
+        told.contains("each Namespace may have 3 addresses (top Namespaces: default 2)"),
         "{told}"
     );
     let told = explain(&served, "db").await.remove(0).text;
-    let why = "IPPool p has a quota of 3 for each Namespace: default holds 2, and needs 2 more";
+    let why = "IPPool p has a quota of 3 for each Namespace: default has 2, and needs 2 more";
     assert!(told.contains(why), "{told}");
 
     served

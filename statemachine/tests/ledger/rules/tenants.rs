@@ -242,7 +242,7 @@ fn a_pod_is_refused_what_is_not_for_its_namespace<M: Machine>() {
     let refused = grant_to_pod(&mut fixture, "b", web(), &[]).expect_err("one is all");
     assert_eq!(
         refused.to_string(),
-        "IPPool p has a quota of 1 for each Namespace: n holds 1, and needs 1 more"
+        "IPPool p has a quota of 1 for each Namespace: n has 1, and needs 1 more"
     );
     fixture
         .attempt_grant("vm", &["p"], &[])

@@ -257,7 +257,7 @@ async fn a_claim_gets_and_keeps_its_ips_by_the_rules_of_the_pool() {
         .expect(0)
         .out;
     assert!(
-        explained.contains("holds 1 address (10.9.8.15)"),
+        explained.contains("has 1 address (10.9.8.15)"),
         "{explained}"
     );
     let foreign = harness

@@ -99,7 +99,7 @@ async fn a_pool_of_20_000_held_addresses() {
     let message = ready["message"].as_str().expect("text");
     assert!(
         message.contains(&format!(
-            "{} of the 20000 held addresses are omitted",
+            "{} of the 20000 allocated addresses are omitted",
             20_000 - listed.len()
         )),
         "{message}"
@@ -207,7 +207,7 @@ async fn a_new_group_recovers_from_a_list_that_was_cut() {
     harness.replace_group().await;
     let note = harness.event(Kind::IpPool, "large", "NotAdopted").await;
     assert!(
-        note.contains(&format!("lacks {missing} held addresses")),
+        note.contains(&format!("lacks {missing} allocated addresses")),
         "{note}"
     );
     harness.bridge("that it works", |_| true).await;

@@ -116,7 +116,10 @@ async fn the_address_of_a_pod_that_may_still_run_is_kept() {
     give_up(&harness, &space, 3, "second").await;
     metrics_count(&metrics, 1).await;
     let status = harness.group.holdfast(&["status"]).expect(0).out;
-    assert!(status.contains("1 address is kept for Pods"), "{status}");
+    assert!(
+        status.contains("1 address is set aside for Pods"),
+        "{status}"
+    );
     let explained = harness
         .group
         .holdfast(&["explain", "10.3.3.13"])
@@ -129,7 +132,11 @@ async fn the_address_of_a_pod_that_may_still_run_is_kept() {
         "{explained}"
     );
     let says_so = |it: Option<&Value>| {
-        it.is_some_and(|it| it["status"]["conditions"].to_string().contains("1 is kept"))
+        it.is_some_and(|it| {
+            it["status"]["conditions"]
+                .to_string()
+                .contains("1 is set aside")
+        })
     };
     harness
         .api
@@ -198,7 +205,7 @@ async fn the_address_of_a_pod_that_may_still_run_is_kept() {
     give_up(&harness, &space, 0, "fifth").await;
     metrics_count(&metrics, 0).await;
     let status = harness.group.holdfast(&["status"]).expect(0).out;
-    assert!(!status.contains("kept for Pods"), "{status}");
+    assert!(!status.contains("set aside for Pods"), "{status}");
     harness.end().await;
 }
 

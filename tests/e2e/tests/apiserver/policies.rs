@@ -168,7 +168,7 @@ async fn the_policies_refuse_what_they_say_and_let_the_replicas_work() {
         |ran| ran.code != 0,
     );
     assert!(
-        kept.err.contains("2 of its addresses are held"),
+        kept.err.contains("2 of its addresses are used"),
         "{kept:#?}"
     );
     control_plane

@@ -107,7 +107,7 @@ async fn a_quota_counts_all_sets_of_a_namespace_and_a_higher_one_lets_them_go_on
         .await;
     let told = harness.event(Kind::StatefulSet, "second", "Waiting").await;
     let expected =
-        format!("IPPool pods has a quota of 3 for each Namespace: {one} holds 2, and needs 2 more");
+        format!("IPPool pods has a quota of 3 for each Namespace: {one} has 2, and needs 2 more");
     assert!(told.contains(&expected), "{told}");
     harness
         .api

@@ -192,9 +192,9 @@ pub fn verbs_and_metrics_show_what_is_realised(lab: &mut Lab) {
     for (verb, words) in [
         (
             "egress list -o wide",
-            "programmed since packets 10.88.200.1 fd88::e:1 node2",
+            "hosted since packets 10.88.200.1 fd88::e:1 node2",
         ),
-        ("egress get main", "programmed 10.88.200.1 fd88::e:1 node2"),
+        ("egress get main", "hosted 10.88.200.1 fd88::e:1 node2"),
         ("node list -o wide", "session lease active"),
         ("node get node2", "session active 10.88.200.1"),
     ] {

@@ -46,7 +46,7 @@ async fn a_late_del_takes_nothing_from_the_new_sandbox(runtime: &Runtime) {
     runtime.settles_at(&[("new", "10.88.100.5")]).await;
     assert_refused(
         answer(runtime.call("ADD", 1, "taken", "IP=10.88.100.5;")),
-        "is held by Pod default/pod-0",
+        "is allocated to Pod default/pod-0",
     );
     assert_refused(
         answer(runtime.call("ADD", 0, "stale", "K8S_POD_UID=other;")),

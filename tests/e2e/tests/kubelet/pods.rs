@@ -587,7 +587,10 @@ async fn a_lost_node_keeps_addresses_until_it_is_fenced_or_tainted(replicas: &mu
             replicas
                 .says(
                     "heir",
-                    &["held by Pod default/stuck", "holdfast node fence node3"],
+                    &[
+                        "allocated to Pod default/stuck",
+                        "holdfast node fence node3",
+                    ],
                 )
                 .await;
             until("the Node is fenced", async || {
