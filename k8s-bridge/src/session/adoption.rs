@@ -95,6 +95,10 @@ impl Adoption {
 
         let protects_absent = is_restored && self.ledger.is_standalone();
         if protects_absent {
+            let mut failures = 0;
+            while let Some(why) = self.find_claim_in_invalid_pool(services).await {
+                self.pause_import(&why, &mut failures).await;
+            }
             self.set_aside_for_absent(|absent| absent.plan_for_egresses())
                 .await?;
         }
@@ -107,14 +111,7 @@ impl Adoption {
         self.reconcile_pools_and_nodes(reconciler).await?;
         let mut failures = 0;
         while is_restored && let Some(why) = self.activate_claimed_ranges(services).await? {
-            warn!(
-                why,
-                will_retry = true,
-                "import of existing allocations is blocked"
-            );
-            self.feedback.report.failed(&why);
-            sleep(pause(failures)).await;
-            failures += 1;
+            self.pause_import(&why, &mut failures).await;
             self.update_pools().await?;
         }
         let mut passed_over = PassedOver::default();
@@ -156,6 +153,44 @@ impl Adoption {
         });
         info!(conflicts, "adopted");
         Ok(())
+    }
+
+    /// Reports why the import cannot go on, and waits before the next attempt.
+    async fn pause_import(&self, why: &str, failures: &mut u32) {
+        warn!(
+            why,
+            will_retry = true,
+            "import of existing allocations is blocked"
+        );
+        self.feedback.report.failed(&why);
+        sleep(pause(*failures)).await;
+        *failures += 1;
+    }
+
+    /// Describes a claim in a range that only an invalid pool could bring into the restored ledger.
+    /// Once corrected, that pool would take the range as empty, and allocate its addresses again.
+    async fn find_claim_in_invalid_pool(&self, services: &Services) -> Option<String> {
+        let invalid = self.claims().list_invalid_pools();
+        if invalid.is_empty() {
+            return None;
+        }
+
+        let (items, _) = self.collect_claims(services).await;
+        let mut claimed = items.iter().flatten().flat_map(claimed_addresses);
+        claimed.find_map(|(pool, address)| {
+            let problem = invalid.get(&Key::pool(&pool))?;
+            let is_known = self.ledger.read(|ledger| {
+                let grant = ledger.tables().grants().get(&address);
+                ledger.pool_with(address) == Some(&pool)
+                    || grant.is_some_and(|grant| grant.pool == pool)
+            });
+            if is_known {
+                return None;
+            }
+            Some(format!(
+                "{address} is in use but cannot be imported until you correct or delete {problem}"
+            ))
+        })
     }
 
     /// Sets aside the addresses of the owners that a restore of etcd has removed, because they are

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use holdfast_fake_api::{Api, sign};
 use holdfast_k8s_client::{Egresses, ExternalIpPools, IpPools, Live, Nodes, Pods, StatefulSets};
-use holdfast_k8s_objects::Kind;
 use holdfast_k8s_objects::key::Key;
+use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_translate::annotations::POOLS;
 use holdfast_statemachine::Mode;
 use serde_json::{Value, json};
@@ -192,6 +192,35 @@ async fn adoption_waits_with_a_reason_for_a_range_that_cannot_take_effect() {
     .await
     .expect("it adopts");
     assert_eq!(grants(&ledger), ["10.0.0.22 q Pod db/new"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn adoption_waits_for_an_invalid_pool_only_if_the_snapshot_lacks_its_claimed_range() {
+    let with_vm = |name, first| pool(name, first, &[(first, json!({"name": name}))]);
+    let invalid = |(key, mut live): Listed| {
+        let Ok(Object::IpPool(pool)) = &mut live.object else {
+            panic!("{key} is an IPPool")
+        };
+        pool.spec.ip_ranges[0].end = None;
+        (key, live)
+    };
+    let ledger = restored(&[pool("p", 10, &[])]).await;
+    let p = invalid(with_vm("p", 10));
+
+    let why = adopt(&ledger, &[p.clone(), invalid(with_vm("q", 20))])
+        .await
+        .expect_err("it waits");
+    assert!(
+        why.starts_with("10.0.0.20 is in use but cannot be imported")
+            && why.contains("spec.ipRanges[0].end"),
+        "{why}"
+    );
+
+    let unused = invalid(pool("r", 30, &[]));
+    adopt(&ledger, &[p, with_vm("q", 20), unused])
+        .await
+        .expect("it adopts");
+    assert_eq!(grants(&ledger), ["10.0.0.10 p p", "10.0.0.20 q q"]);
 }
 
 #[tokio::test(start_paused = true)]
