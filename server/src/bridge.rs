@@ -61,9 +61,11 @@ impl Bridge {
         let client = Kubeconfig::default().client().await?;
         let token_client = Kubeconfig::default().client().await?;
         let view = Arc::<GatewayView>::default();
+        let restart_lease = gateway.as_ref().map_or_default(|it| it.restart_lease);
         let gateway = gateway.map(|options| Arc::new(Gateway::new(options, view.clone())));
         let options = Options {
             gateway: gateway.is_some().then_some(view),
+            restart_lease,
             ..options
         };
         Ok(Bridge {

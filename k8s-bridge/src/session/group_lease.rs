@@ -4,7 +4,7 @@
 //! continues with the Lease at once. Two installations would allocate the same addresses, so a
 //! leader acquires the Lease before any other API request, and renews it while it leads.
 //!
-//! No clocks are compared. As in `client-go` leader election, the Lease counts as expired once a
+//! That needs no common clock. As in `client-go` leader election, the Lease expires only once a
 //! candidate has seen no change to it for [`DURATION`]. The holder stops writing once its last
 //! renewal is older than `WRITES`. The difference is the request timeout, so a request sent in time
 //! completes or is abandoned before another installation acts. This is not fencing: a request can
@@ -29,8 +29,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::data_volume::{DataVolume, VOLUMES_ANNOTATION};
 use super::etcd_restore::RestoreDetector;
+use super::reverted_ledger::{record_revision, reopen_if_reverted};
 use crate::diagnostics::report::Report;
 use crate::events::micro_time;
+use crate::ledger::term_ledger::TermLedger;
 
 pub use holdfast_k8s_preflight::group_lease::{DURATION, Holder, NAME, NAMESPACE, serving};
 
@@ -54,6 +56,15 @@ pub async fn is_readable(client: &Client) -> bool {
         .is_ok()
 }
 
+/// The age of the last renewal by the wall clock. Zero if that is unknown or in the future.
+fn time_since_renewal(lease: &Lease) -> Duration {
+    let renewed = lease.spec.as_ref().and_then(|it| it.renew_time.as_ref());
+    let millis = renewed.map_or(0, |at| {
+        Timestamp::now().as_millisecond() - at.0.as_millisecond()
+    });
+    Duration::from_millis(millis.try_into().unwrap_or(0))
+}
+
 /// The Lease as the leader of one Raft cluster sees it, during one leader session.
 pub struct GroupLease {
     leases: Api<Lease>,
@@ -67,6 +78,10 @@ pub struct GroupLease {
     writes_until: watch::Sender<Option<Instant>>,
     restores: Arc<RestoreDetector>,
     volume: Option<Arc<DataVolume>>,
+    /// The ledger whose revision the Lease records.
+    ledger: Option<TermLedger>,
+    /// How long an agent may keep its IPs after another Raft cluster's leader has stopped.
+    restart_lease: Duration,
 }
 
 impl GroupLease {
@@ -85,6 +100,8 @@ impl GroupLease {
             writes_until: watch::Sender::new(None),
             restores: Arc::default(),
             volume: None,
+            ledger: None,
+            restart_lease: Duration::ZERO,
         }
     }
 
@@ -96,6 +113,22 @@ impl GroupLease {
 
     pub(super) fn with_volume(self, volume: Option<Arc<DataVolume>>) -> GroupLease {
         GroupLease { volume, ..self }
+    }
+
+    pub(super) fn with_ledger(self, ledger: TermLedger) -> GroupLease {
+        GroupLease {
+            ledger: Some(ledger),
+            ..self
+        }
+    }
+
+    /// Takes over from another Raft cluster only once a restart lease of this length has ended. A
+    /// backup lacks those that were granted after it, so their IPs could get a second Node.
+    pub(super) fn with_restart_lease(self, restart_lease: Duration) -> GroupLease {
+        GroupLease {
+            restart_lease,
+            ..self
+        }
     }
 
     /// Acquires the Lease unless it is already held. The inner error is the other Raft cluster that
@@ -211,6 +244,15 @@ impl GroupLease {
                     .record_in(&self.leases.clone().into_client(), &mut renewal)
                     .await;
             }
+            if let Some(ledger) = &self.ledger {
+                // A session adopts only at its start.
+                if self.writes_until.borrow().is_none() {
+                    reopen_if_reverted(ledger, &renewal)
+                        .await
+                        .map_err(|error| kube::Error::Service(error.into()))?;
+                }
+                record_revision(ledger, &mut renewal);
+            }
 
             match self.put(&renewal).await {
                 Ok(()) => {
@@ -230,12 +272,19 @@ impl GroupLease {
         }
     }
 
-    /// Whether another Raft cluster's Lease has been unchanged for its whole duration.
+    /// Whether another Raft cluster's Lease has been unchanged for its whole duration, and its
+    /// restart leases have ended.
     fn is_expired(&self, lease: &Lease) -> bool {
         let version = lease.resource_version().unwrap_or_default();
         let mut other = self.other.lock();
         match &*other {
-            Some((seen, since)) if *seen == version => since.elapsed() >= DURATION,
+            Some((seen, since)) if *seen == version => {
+                // Its leader may have granted one until the next renewal was due. The wall clock
+                // spares a late restore the wait, and a wrong one cannot prolong it.
+                let unchanged = since.elapsed();
+                let idle = unchanged.max(time_since_renewal(lease));
+                unchanged >= DURATION && idle >= RENEWAL + self.restart_lease
+            }
             _ => {
                 *other = Some((version, Instant::now()));
                 false

@@ -7,6 +7,7 @@
 //! | `data_volume` | the replicas' volumes, as the Lease records them |
 //! | `group_lease` | the Lease that excludes other Holdfast installations |
 //! | `etcd_restore` | detects a restore of etcd by that Lease |
+//! | `reverted_ledger` | detects by that Lease that the ledger has gone back |
 //! | `prerequisites` | checks the mode's prerequisites |
 //! | `await_prerequisites` | waits for them, or fails if adoption has never run |
 //! | `claims`, `optional_kinds` | collect existing allocations from Kubernetes objects |
@@ -38,6 +39,7 @@ mod optional_kinds;
 mod options;
 mod prerequisites;
 mod restored;
+mod reverted_ledger;
 mod run;
 mod term_client;
 mod waiting_pools;

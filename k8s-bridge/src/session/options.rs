@@ -29,6 +29,8 @@ pub struct Options {
     pub recheck_period: Duration,
     /// The Egress gateway's view, if agents host egress IPs. That needs mode `standalone`.
     pub gateway: Option<Arc<GatewayView>>,
+    /// The longest lease with which the gateway lets an agent restart. Zero without a gateway.
+    pub restart_lease: Duration,
     /// Whether the annotation `holdfast.dev/recorded-ips` is only read, and never written.
     pub has_read_only_records: bool,
     /// Whether IPs count as working although the CNI's settings say that it bypasses the gateway.
@@ -58,6 +60,7 @@ impl Default for Options {
             pace_tenants: true,
             recheck_period: Duration::from_mins(1),
             gateway: None,
+            restart_lease: Duration::ZERO,
             has_read_only_records: false,
             ignores_cni_bypass: false,
             volume: None,

@@ -79,7 +79,7 @@ pub enum Unfit {
     /// Another Raft cluster manages this Kubernetes cluster.
     #[error(
         "{holder} already manages this Kubernetes cluster: two installations would allocate the same addresses; stop \
-         one of them. This one takes over once the Lease {}/{} has not been renewed for {} s",
+         one of them. This one takes over once the Lease {}/{} has not been renewed for at least {} s",
         group_lease::NAMESPACE, group_lease::NAME, group_lease::DURATION.as_secs()
     )]
     OtherGroup {

@@ -71,9 +71,18 @@ async fn run_sessions(
         };
 
         let client = term_client(&client, ledger.clone(), term);
+        // Only a restore has to wait. After a reinstall, the restart leases bridge the gap.
+        let is_restored = ledger.read(|it| it.tables().adoption().is_some_and(|row| row.restored));
+        let restart_lease = if is_restored {
+            options.restart_lease
+        } else {
+            Duration::ZERO
+        };
         let lease = Arc::new(
             GroupLease::new(&client, &cluster)
                 .with_restore_detector(restores.clone())
+                .with_ledger(TermLedger::new(ledger.clone(), term, &cluster))
+                .with_restart_lease(restart_lease)
                 .with_volume(options.volume.clone()),
         );
         let session = async {

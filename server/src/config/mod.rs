@@ -474,6 +474,7 @@ impl Flags {
             pace_tenants: self.pace_tenants.unwrap_or(mode == Mode::Standalone),
             recheck_period,
             gateway: None,
+            restart_lease: Duration::ZERO,
             has_read_only_records: !self.write_records.unwrap_or(true),
             ignores_cni_bypass: self.ignore_cni_bypass.unwrap_or(false),
             volume: None,

@@ -14,12 +14,13 @@ use holdfast_statemachine::Action;
 use holdfast_statemachine::adopt::{Adopt, Mode};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::group_lease::{DURATION, GroupLease};
+use super::group_lease::{DURATION, GroupLease, RENEWAL};
 use super::{Options, Unfit, run};
 use crate::diagnostics::report::{Phase, Report};
 use crate::in_memory::InMemory;
+use crate::ledger::Ledger;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -33,11 +34,15 @@ struct Bridge {
 
 impl Bridge {
     fn start(ledger: InMemory, api: Api) -> Bridge {
+        Bridge::start_with(ledger, api, Options::default())
+    }
+
+    fn start_with(ledger: InMemory, api: Api, options: Options) -> Bridge {
         let report = Arc::new(Report::default());
         let running = tokio::spawn(run(
             ledger.clone(),
             api.client(),
-            Options::default(),
+            options,
             report.clone(),
             Arc::default(),
         ));
@@ -223,4 +228,68 @@ async fn even_a_new_cluster_waits_for_another_clusters_lease() {
     .await
     .expect("it lists the pools")
     .expect("a server");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_restore_soon_after_the_last_renewal_waits_for_the_restart_leases() {
+    let restored = || adopted(Mode::Standalone).restore_copy();
+    for (ledger, renewed, seconds) in [
+        (restored(), None, 65..=70),
+        (restored(), Some("2100-01-01T00:00:00.000000Z"), 65..=70),
+        (restored(), Some("2020-01-01T00:00:00.000000Z"), 30..=35),
+        (InMemory::new(), None, 30..=35),
+    ] {
+        let api = api(&json!(crds::STANDALONE));
+        let lost = GroupLease::new(&api.client(), "lost");
+        assert_eq!(lost.take().await, Ok(Ok(())));
+        let path = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/holdfast";
+        if let Some(time) = renewed {
+            api.put(path, |lease| lease["spec"]["renewTime"] = time.into());
+        }
+
+        let began = Instant::now();
+        let options = Options {
+            restart_lease: Duration::from_mins(1),
+            ..Options::default()
+        };
+        let bridge = Bridge::start_with(ledger, api, options);
+        while bridge.api.get(path)["spec"]["holderIdentity"] == "lost" {
+            assert!(began.elapsed().as_secs() <= *seconds.end(), "{renewed:?}");
+            sleep(Duration::from_secs(1)).await;
+        }
+        assert!(began.elapsed().as_secs() >= *seconds.start(), "{renewed:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_ledger_that_has_gone_back_imports_again() {
+    for is_reverted in [false, true] {
+        let api = api(&json!(crds::STANDALONE));
+        let put_pool = |status: Value| {
+            api.put("/apis/crd.antrea.io/v1beta1/ippools/p", |pool| {
+                let subnet = json!({"gateway": "10.0.0.1", "prefixLength": 24});
+                let spec = json!({"ipRanges": [{"cidr": "10.0.0.0/24"}], "subnetInfo": subnet});
+                let metadata = json!({"name": "p", "uid": "p"});
+                *pool = json!({"metadata": metadata, "spec": spec, "status": status});
+            })
+        };
+
+        // The ledger gets the pool, and the next renewal records that revision.
+        put_pool(json!({}));
+        let first = Bridge::start(adopted(Mode::Standalone), api.clone());
+        first.phase(|phase| *phase == Phase::Working).await;
+        sleep(RENEWAL * 2).await;
+        let ledger = if is_reverted {
+            adopted(Mode::Standalone)
+        } else {
+            first.ledger.clone()
+        };
+        drop(first);
+
+        put_pool(json!({"ipAddresses": [{"ipAddress": "10.0.0.7", "owner": {"name": "vm"}}]}));
+        let next = Bridge::start(ledger, api);
+        next.phase(|phase| *phase == Phase::Working).await;
+        let imported = next.ledger.read(|it| it.addresses_of_owner(&"vm".into()));
+        assert_eq!(imported.len(), usize::from(is_reverted), "{imported:?}");
+    }
 }
