@@ -309,15 +309,6 @@ pub const UPGRADE: Tier = Tier {
     build: |sh| build::build_next_release(sh).and_then(|()| image::build_test_image(sh)),
 };
 
-/// The part of the upgrade tier that needs only the last release's binary.
-pub const UPGRADE_FROM_LAST: Tier = Tier {
-    selection: "--test upgrade",
-    prerequisites: &[READELF],
-    tools: &[Tool::LastRelease],
-    build: |_| Ok(()),
-    ..UPGRADE
-};
-
 pub const SIMULATION: Tier = Tier {
     name: "simulation",
     selection: "--test simulation --test gateway --test ledger \

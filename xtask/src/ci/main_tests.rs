@@ -1,11 +1,11 @@
 //! The system tests that every commit must pass. The full run has all others, so a new test needs
 //! no entry here.
 //!
-//! These are the tests that ARCHITECTURE.md names for its invariants, the README's install, and a
-//! few main paths. A cold `.ci/run` must stay within 45 minutes on two cores: check its table when
-//! you add one.
+//! These are the first test that ARCHITECTURE.md names for each invariant, the README's install,
+//! and a few main paths. A cold `.ci/run` must stay within 45 minutes on two cores: check its table
+//! when you add one. The upgrade tier does not fit, because it builds the last release.
 
-use crate::tiers::{APISERVER, EGRESS, FAULTS, KUBELET, Tier, UPGRADE_FROM_LAST};
+use crate::tiers::{APISERVER, EGRESS, FAULTS, KUBELET, Tier};
 
 /// For each tier, parts of test names.
 pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
@@ -43,17 +43,12 @@ pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
             "identity::only_the_connections",
             "identity::without_a_controller",
             "operation::an_upgrade_moves_nothing",
-            "paths::no_frame_leaves_without_a_lease",
-            "ports::no_pod_receives_the_traffic_of_another",
-            "replies::a_new_pod_gets_no_tuple",
             "restore::an_old_backup",
             "rollouts::a_healthy_cluster_logs_no_warning",
-            "stored::a_member_below_the_floor",
-            "stored::installs_of_0_2_0_and_0_6_0",
+            "scopes::an_ip_whose_rules_are_refused",
             "stored::three_replicas_of_each_release",
             "traffic::connections::all_survive_a_drain",
             "traffic::sources::every_pod_leaves_by_every_node",
-            "untidy::every_ip_passes",
         ],
     ),
     (
@@ -61,14 +56,12 @@ pub const MAIN_TESTS: &[(&Tier, &[&str])] = &[
         &[
             "cni::kills_at_random_points",
             "cni::the_attachments_of_a_deleted_node",
-            "identity::random_outages",
             "pods::a_vm_keeps_its_ip",
             "pods::after_a_deletion_by_force",
             "pods::each_ordinal_has_its_address",
             "kind::",
         ],
     ),
-    (&UPGRADE_FROM_LAST, &["released::the_last_release"]),
 ];
 
 pub fn list_tiers() -> Vec<&'static Tier> {

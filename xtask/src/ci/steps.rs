@@ -11,7 +11,7 @@ use super::changes::Inputs;
 use super::main_tests::{self, MAIN_TESTS};
 use super::page_tests;
 use crate::dist::Dist;
-use crate::tiers::{self, EGRESS, FLEET, KERNEL, REGISTRY, SIMULATION, Tier};
+use crate::tiers::{self, FLEET, KERNEL, REGISTRY, SIMULATION, Tier};
 use crate::tools::{self, Tool};
 use crate::{build, lint, prerequisites};
 
@@ -212,13 +212,8 @@ fn install_main_tools(sh: &Shell) -> Result<()> {
         .collect();
     prerequisites::install(sh, &prerequisites)?;
 
-    // The last release is built during the Egress tests.
-    let needed = tiers
-        .iter()
-        .flat_map(|tier| tier.tools)
-        .copied()
-        .filter(|tool| !matches!(tool, Tool::LastRelease));
-    tools::install(sh, &needed.collect::<Vec<_>>())
+    let needed: Vec<Tool> = tiers.iter().flat_map(|tier| tier.tools).copied().collect();
+    tools::install(sh, &needed)
 }
 
 /// One call of cargo keeps all cores busy, which one call for each tier would not.
@@ -255,19 +250,12 @@ fn run_main_tests(sh: &Shell, tier: &Tier, filters: &[&str]) -> Result<()> {
         .args(["--", THREADS, "--exact"])
         .args(skipped);
 
-    let later_tools: &[Tool] = if tier.name == EGRESS.name {
-        &[Tool::LastRelease]
-    } else {
-        &[]
-    };
-    while_installing(sh, later_tools, || {
-        ensure!(
-            Command::from(test).status()?.success(),
-            "`cargo xtask {} NAME` repeats a test that failed",
-            tier.name
-        );
-        Ok(())
-    })
+    ensure!(
+        Command::from(test).status()?.success(),
+        "`cargo xtask {} NAME` repeats a test that failed",
+        tier.name
+    );
+    Ok(())
 }
 
 fn run_remaining_tests(sh: &Shell, tier: &Tier) -> Result<()> {
