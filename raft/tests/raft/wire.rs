@@ -354,17 +354,23 @@ async fn stopped(cluster: &Cluster, follower: &str, index: u64) -> String {
     why
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_entry_that_cannot_be_read_stops_the_replica() {
-    let (cluster, follower, index) = quiescent().await;
-    // The entry is acknowledged and applied after the same sync, so the replica may stop first.
-    match append(&cluster, &follower, index, b"from a later release".to_vec()).await {
+/// Appends an entry that the replica stores and cannot apply. An entry is acknowledged and applied
+/// after the same sync, so the replica may stop first, and then answers with the cause.
+async fn append_fatal(cluster: &Cluster, follower: &str, index: u64, entry: Vec<u8>, cause: &str) {
+    match append(cluster, follower, index, entry).await {
         Ok(answer) => assert!(
             matches!(answer, Some(pb::append_response::Result::Done(_))),
             "the entry is in the log: {answer:?}"
         ),
-        Err(status) => assert!(status.message().contains("cannot be read"), "{status}"),
+        Err(status) => assert!(status.message().contains(cause), "{status}"),
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_entry_that_cannot_be_read_stops_the_replica() {
+    let (cluster, follower, index) = quiescent().await;
+    let entry = b"from a later release".to_vec();
+    append_fatal(&cluster, &follower, index, entry, "cannot be read").await;
 
     let why = stopped(&cluster, &follower, index).await;
     assert!(
@@ -406,9 +412,8 @@ async fn an_unsupported_cluster_version_stops_the_replica_and_prevents_a_restart
         };
         codec::encode(Kind::LogEntry, &(0_u64, vec![command])).expect("the value is short")
     };
-    append(&cluster, &follower, index, raise(None, NEWEST + 1))
-        .await
-        .expect("the entry is in the log");
+    let entry = raise(None, NEWEST + 1);
+    append_fatal(&cluster, &follower, index, entry, "run a newer build").await;
     let why = stopped(&cluster, &follower, index).await;
     let at = format!(
         "the Raft cluster from entry {} on is at cluster version {}",
