@@ -156,10 +156,11 @@ impl Netlink {
         };
 
         if Errno::from_io_error(&error) == Some(Errno::MSGSIZE) {
-            let bytes = requests.bytes.len();
+            // The exact size differs between passes, so each would report a new fault.
+            let bytes = requests.bytes.len().next_power_of_two();
             error = io::Error::other(format!(
-                "{bytes} bytes do not fit into the netlink socket: in a user namespace, raise the \
-                 host's net.core.wmem_max above that, and restart the agent"
+                "the requests do not fit into the netlink socket: in a user namespace, raise the \
+                 host's net.core.wmem_max to {bytes}, and restart the agent"
             ));
         }
         Err(requests.annotate_error(0, &error))
@@ -362,15 +363,16 @@ pub fn nested_attribute(kind: u16, attributes: &[DefaultNla]) -> DefaultNla {
 fn a_transaction_that_does_not_fit_names_the_limit() {
     let netlink = Netlink::open_route_read_only().unwrap();
     set_socket_send_buffer_size(&netlink.socket, 8 << 10).unwrap();
-    let requests = Requests {
-        bytes: vec![0; 100_000],
-        purposes: vec!["replace the table".into()],
+    let send = |size| {
+        let requests = Requests {
+            bytes: vec![0; size],
+            purposes: vec!["replace the table".into()],
+        };
+        netlink.send_changes(&requests).unwrap_err().to_string()
     };
 
-    let error = netlink.send_changes(&requests).unwrap_err().to_string();
-    assert!(
-        error.starts_with("replace the table: 100000 bytes"),
-        "{error}"
-    );
-    assert!(error.contains("net.core.wmem_max"), "{error}");
+    let error = send(100_000);
+    assert!(error.starts_with("replace the table: "), "{error}");
+    assert!(error.contains("net.core.wmem_max to 131072"), "{error}");
+    assert_eq!(send(100_084), error);
 }
