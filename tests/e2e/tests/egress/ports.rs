@@ -359,6 +359,12 @@ pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover
 }
 
 pub fn exhaustion_names_the_pod(lab: &mut Lab) {
+    // It needs a whole block, and a running Pod keeps one that an earlier case has divided.
+    let other = Pod(3, 'a');
+    lab.objects.delete(Kind::Pod, &other.to_string());
+    lab.objects
+        .create_pod(&other.to_string(), other, &other.addresses());
+
     lab.main_egress_on(2);
     keep_udp_flows(lab);
     expect_certified_blocks(lab, &PODS);
@@ -369,7 +375,7 @@ pub fn exhaustion_names_the_pod(lab: &mut Lab) {
     let message = lab.objects.expect_fault("main", "PortsExhausted");
     assert!(message.contains("Pod default/pod1a"), "{message}");
     assert_eq!(
-        send_from_ports(Pod(3, 'a'), &server, 2_000..3_000).len(),
+        send_from_ports(other, &server, 2_000..3_000).len(),
         1_000,
         "another Pod still has its block"
     );
