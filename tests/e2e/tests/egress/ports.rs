@@ -257,6 +257,14 @@ fn add_idle_pods(lab: &Lab) {
     }
 }
 
+/// A running Pod keeps its divided block, even under a new Egress. The lab creates new Pods for the
+/// next case.
+fn delete_pods_with_divided_blocks(lab: &Lab) {
+    for pod in SELECTED {
+        lab.objects.delete(Kind::Pod, &pod.to_string());
+    }
+}
+
 pub fn idle_neighbours_do_not_limit_a_pods_connections(lab: &mut Lab) {
     lab.main_egress_on(2);
     add_idle_pods(lab);
@@ -277,6 +285,8 @@ pub fn idle_neighbours_do_not_limit_a_pods_connections(lab: &mut Lab) {
             "{pod}"
         );
     }
+
+    delete_pods_with_divided_blocks(lab);
 }
 
 pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover(lab: &mut Lab) {
@@ -356,15 +366,11 @@ pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover
             );
         }
     }
+
+    delete_pods_with_divided_blocks(lab);
 }
 
 pub fn exhaustion_names_the_pod(lab: &mut Lab) {
-    // It needs a whole block, and a running Pod keeps one that an earlier case has divided.
-    let other = Pod(3, 'a');
-    lab.objects.delete(Kind::Pod, &other.to_string());
-    lab.objects
-        .create_pod(&other.to_string(), other, &other.addresses());
-
     lab.main_egress_on(2);
     keep_udp_flows(lab);
     expect_certified_blocks(lab, &PODS);
@@ -375,7 +381,7 @@ pub fn exhaustion_names_the_pod(lab: &mut Lab) {
     let message = lab.objects.expect_fault("main", "PortsExhausted");
     assert!(message.contains("Pod default/pod1a"), "{message}");
     assert_eq!(
-        send_from_ports(other, &server, 2_000..3_000).len(),
+        send_from_ports(Pod(3, 'a'), &server, 2_000..3_000).len(),
         1_000,
         "another Pod still has its block"
     );
