@@ -97,12 +97,27 @@ impl Evidence<'_> {
     }
 }
 
-/// The last error and the conflicts of the import do not count, because they outlast their causes.
+/// The last error and the conflicts of the import outlast their causes. So the conflicts do not
+/// count, and the error counts only during an import, which it may block.
 fn count_bridge_problems(bridge: &v1::KubernetesStatus) -> u64 {
     let watches_down = bridge.watches.iter().filter(|watch| !watch.up).count();
+    let is_import_failing = bridge.phase == "adopting" && bridge.last_error.is_some();
     u64::from(bridge.unfit.is_some())
+        + u64::from(is_import_failing)
         + watches_down as u64
         + bridge.failures_total
         + bridge.refused_total
         + bridge.contested_total
+}
+
+#[test]
+fn the_last_error_is_a_problem_only_during_an_import() {
+    for (phase, problems) in [("adopting", 1), ("working", 0)] {
+        let bridge = v1::KubernetesStatus {
+            phase: phase.to_owned(),
+            last_error: Some(v1::TimedError::default()),
+            ..v1::KubernetesStatus::default()
+        };
+        assert_eq!(count_bridge_problems(&bridge), problems, "{phase}");
+    }
 }

@@ -29,6 +29,7 @@ use super::absent_owners::AbsentOwners;
 use super::claims::{Claims, PoolClaims, claimed_addresses, is_pod_claim};
 use super::ended::SessionEnd;
 use super::floating::FloatingImport;
+use super::invalid_pools::{find_blocking_pool, translate_pool};
 use super::prerequisites::Unfit;
 use super::restored::Restored;
 use super::waiting_pools::WaitingPools;
@@ -96,7 +97,8 @@ impl Adoption {
         let protects_absent = is_restored && self.ledger.is_standalone();
         if protects_absent {
             let mut failures = 0;
-            while let Some(why) = self.find_claim_in_invalid_pool(services).await {
+            while let Some(pool) = find_blocking_pool(&self.ledger, &self.objects.cache).await {
+                let why = format!("the import waits until you correct or delete {pool}");
                 self.pause_import(&why, &mut failures).await;
             }
             self.set_aside_for_absent(|absent| absent.plan_for_egresses())
@@ -165,32 +167,6 @@ impl Adoption {
         self.feedback.report.failed(&why);
         sleep(pause(*failures)).await;
         *failures += 1;
-    }
-
-    /// Describes a claim in a range that only an invalid pool could bring into the restored ledger.
-    /// Once corrected, that pool would take the range as empty, and allocate its addresses again.
-    async fn find_claim_in_invalid_pool(&self, services: &Services) -> Option<String> {
-        let invalid = self.claims().list_invalid_pools();
-        if invalid.is_empty() {
-            return None;
-        }
-
-        let (items, _) = self.collect_claims(services).await;
-        let mut claimed = items.iter().flatten().flat_map(claimed_addresses);
-        claimed.find_map(|(pool, address)| {
-            let problem = invalid.get(&Key::pool(&pool))?;
-            let is_known = self.ledger.read(|ledger| {
-                let grant = ledger.tables().grants().get(&address);
-                ledger.pool_with(address) == Some(&pool)
-                    || grant.is_some_and(|grant| grant.pool == pool)
-            });
-            if is_known {
-                return None;
-            }
-            Some(format!(
-                "{address} is in use but cannot be imported until you correct or delete {problem}"
-            ))
-        })
     }
 
     /// Sets aside the addresses of the owners that a restore of etcd has removed, because they are
@@ -307,7 +283,7 @@ impl Adoption {
             return action;
         };
         let live = self.objects.cache.get(&Key::pool(&put.pool));
-        match live.and_then(|live| live.desired_action()) {
+        match live.and_then(|live| translate_pool(&self.ledger, &live).ok()) {
             Some(Action::PutPool {
                 exclude, options, ..
             }) => Action::PutPool {
@@ -380,7 +356,7 @@ impl Adoption {
                     .and_then(|it| it.metadata().creation_timestamp)
             });
             for (_, live) in pools {
-                let Some(put) = live.desired_pool() else {
+                let Ok(Action::PutPool { put, .. }) = translate_pool(&self.ledger, &live) else {
                     continue;
                 };
                 let known = self

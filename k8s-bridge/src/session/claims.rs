@@ -5,12 +5,11 @@
 //! wanted or have a running Pod count. All other entries are observed later, like those of any
 //! other writer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use holdfast_k8s_client::Live;
 use holdfast_k8s_objects::key::Key;
-use holdfast_k8s_objects::problem::FieldProblem;
 use holdfast_k8s_objects::{Kind, Object};
 use holdfast_k8s_status::{ListedAddress, ListedPod, left_out, listed_items};
 use holdfast_k8s_translate::{self as translate, Accepted};
@@ -148,25 +147,6 @@ impl Claims<'_> {
             }
         }
         items
-    }
-
-    /// The pools that cannot be declared as they are written, each with its first problem.
-    pub fn list_invalid_pools(&self) -> BTreeMap<Key, FieldProblem> {
-        let pools = [Kind::IpPool, Kind::ExternalIpPool]
-            .into_iter()
-            .flat_map(|kind| self.cache.list(kind));
-        pools
-            .filter_map(|(key, live)| {
-                let problem = match &live.object {
-                    Ok(pool) => translate::translate(Accepted::default(), pool, None, &())
-                        .err()?
-                        .into_iter()
-                        .next()?,
-                    Err(problem) => problem.clone(),
-                };
-                Some((key, problem))
-            })
-            .collect()
     }
 
     /// The IPs of all running Pods, whether or not they are in a pool.

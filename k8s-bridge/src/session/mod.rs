@@ -13,6 +13,7 @@
 //! | `claims`, `optional_kinds` | collect existing allocations from Kubernetes objects |
 //! | `restored` | compares them with a restored ledger |
 //! | `absent_owners` | sets aside the addresses whose owners are missing after a restore of the ledger or of etcd |
+//! | `invalid_pools` | finds the pools whose ranges cannot enter a restored ledger |
 //! | `waiting_pools` | finds what blocks the claimed ranges of a restored ledger |
 //! | `floating` | imports the floating IPs in use |
 //! | `adoption` | imports the claims, on the first start and after a restore |
@@ -33,6 +34,7 @@ mod ended;
 mod etcd_restore;
 mod floating;
 pub mod group_lease;
+mod invalid_pools;
 mod lane_session;
 mod leader_session;
 mod optional_kinds;

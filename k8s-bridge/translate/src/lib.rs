@@ -65,7 +65,7 @@ pub use pod::{
     requests_address,
 };
 pub use pod_keys::check_pod_keys;
-pub use pool::check_range_count;
+pub use pool::{check_range_count, list_written_ranges};
 pub use stateful_set::{needs_namespace, served_networks};
 pub use steering::check_egress_limits;
 pub use translated::{Translated, Warning};

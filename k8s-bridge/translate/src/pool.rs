@@ -219,6 +219,20 @@ pub fn check_range_count(object: &Object) -> Option<FieldProblem> {
         .then(|| FieldProblem::invalid_text(&object.reference(), "spec.ipRanges", &value, allowed))
 }
 
+/// The ranges of a pool as they are written, whatever else is invalid. `None` if it has none, or if
+/// one is neither a CIDR nor a start with an end.
+pub fn list_written_ranges(object: &Object) -> Option<Vec<RangeSpec>> {
+    let written = match object {
+        Object::IpPool(pool) => &pool.spec.ip_ranges,
+        Object::ExternalIpPool(pool) => &pool.spec.ip_ranges,
+        _ => return None,
+    };
+
+    let mut diagnostics = Diagnostics::new(object.reference());
+    let ranges = parse_ranges(written, &mut diagnostics);
+    diagnostics.finish(Vec::new()).is_ok().then_some(ranges)
+}
+
 /// Warns of the import annotation on a pool in a file: only the bridge records the addresses of
 /// running Pods.
 pub(super) fn warn_of_import(object: &Object) -> Option<Warning> {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use holdfast_fake_api::{Api, sign};
 use holdfast_k8s_client::{Egresses, ExternalIpPools, IpPools, Live, Nodes, Pods, StatefulSets};
 use holdfast_k8s_objects::key::Key;
-use holdfast_k8s_objects::{Kind, Object};
-use holdfast_k8s_translate::annotations::POOLS;
+use holdfast_k8s_objects::{IpPool, Kind, Object};
+use holdfast_k8s_translate::annotations::{EXCLUDE, POOLS};
 use holdfast_statemachine::Mode;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -194,33 +194,66 @@ async fn adoption_waits_with_a_reason_for_a_range_that_cannot_take_effect() {
     assert_eq!(grants(&ledger), ["10.0.0.22 q Pod db/new"]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn adoption_waits_for_an_invalid_pool_only_if_the_snapshot_lacks_its_claimed_range() {
-    let with_vm = |name, first| pool(name, first, &[(first, json!({"name": name}))]);
-    let invalid = |(key, mut live): Listed| {
-        let Ok(Object::IpPool(pool)) = &mut live.object else {
-            panic!("{key} is an IPPool")
-        };
-        pool.spec.ip_ranges[0].end = None;
-        (key, live)
+/// An IPPool after a change.
+fn edited((key, mut live): Listed, edit: impl FnOnce(&mut IpPool)) -> Listed {
+    let Ok(Object::IpPool(pool)) = &mut live.object else {
+        panic!("{key} is an IPPool")
     };
+    edit(pool);
+    (key, live)
+}
+
+#[tokio::test(start_paused = true)]
+async fn adoption_waits_for_an_invalid_pool_only_if_the_snapshot_lacks_its_ranges() {
+    let without_subnet = |listed| edited(listed, |pool| pool.spec.subnet_info = None);
+    let without_end = edited(pool("p", 10, &[]), |pool| pool.spec.ip_ranges[0].end = None);
+    let with_other_gateway = edited(pool("p", 20, &[]), |pool| {
+        let subnet = pool.spec.subnet_info.as_mut().expect("it has a subnet");
+        subnet.gateway = "10.0.0.2".into();
+    });
     let ledger = restored(&[pool("p", 10, &[])]).await;
-    let p = invalid(with_vm("p", 10));
 
-    let why = adopt(&ledger, &[p.clone(), invalid(with_vm("q", 20))])
-        .await
-        .expect_err("it waits");
-    assert!(
-        why.starts_with("10.0.0.20 is in use but cannot be imported")
-            && why.contains("spec.ipRanges[0].end"),
-        "{why}"
-    );
+    // No status lists the Pod's address, so it makes no claim until its range is in the ledger.
+    for (invalid, field) in [
+        (without_subnet(pool("q", 20, &[])), "spec.subnetInfo"),
+        (without_subnet(pool("p", 20, &[])), "spec.subnetInfo"),
+        (without_end, "spec.ipRanges[0].end"),
+        (with_other_gateway, "spec.subnetInfo.gateway"),
+    ] {
+        let named = format!("correct or delete {}", invalid.0);
+        let why = adopt(&ledger, &[invalid, pod("new", 22)])
+            .await
+            .expect_err("it waits");
+        assert!(why.contains(&named) && why.contains(field), "{why}");
+    }
 
-    let unused = invalid(pool("r", 30, &[]));
-    adopt(&ledger, &[p, with_vm("q", 20), unused])
+    let known = without_subnet(pool("p", 10, &[]));
+    let corrected = pool("q", 20, &[]);
+    adopt(&ledger, &[known, corrected, pod("old", 10), pod("new", 22)])
         .await
         .expect("it adopts");
-    assert_eq!(grants(&ledger), ["10.0.0.10 p p", "10.0.0.20 q q"]);
+    assert_eq!(
+        grants(&ledger),
+        ["10.0.0.10 p Pod db/old", "10.0.0.22 q Pod db/new"]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pool_with_an_invalid_annotation_gets_its_new_range_and_keeps_the_accepted_value() {
+    let excluding = |first, text: &str| {
+        edited(pool("p", first, &[]), |pool| {
+            let annotations = &mut pool.metadata.annotations;
+            annotations.insert(EXCLUDE.into(), text.into());
+        })
+    };
+    let ledger = restored(&[excluding(10, "10.0.0.19")]).await;
+
+    adopt(&ledger, &[excluding(15, "typo"), pod("new", 22)])
+        .await
+        .expect("it adopts");
+    assert_eq!(grants(&ledger), ["10.0.0.22 p Pod db/new"]);
+    let exclusions = ledger.read(|ledger| ledger.tables().pool_exclusions().values().count());
+    assert_eq!(exclusions, 1);
 }
 
 #[tokio::test(start_paused = true)]
