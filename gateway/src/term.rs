@@ -14,7 +14,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking, yield_now};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::coordinator::{Coordinator, EVIDENCE_TIMEOUT, TICK};
+use crate::coordinator::{Coordinator, EVIDENCE_TIMEOUT, TICK, may_serve_agents};
 use crate::gateway::Gateway;
 use crate::messages::{Input, Output, Proposal, Rows, StreamOutput, Turn};
 use crate::options::to_millis;
@@ -54,8 +54,7 @@ pub struct Term {
 }
 
 impl Term {
-    /// Creates a term, which does nothing until it is run. The ledger must satisfy
-    /// [`may_serve_agents`](crate::may_serve_agents).
+    /// Creates a term, which does nothing until it is run.
     pub fn new(node: Node, number: u64, gateway: Arc<Gateway>) -> Term {
         Term {
             node,
@@ -67,8 +66,8 @@ impl Term {
         }
     }
 
-    /// Runs until it is dropped. It outlasts a lost quorum, after which the replica may lead the
-    /// same term again.
+    /// Runs until it is dropped, or the ledger no longer satisfies [`may_serve_agents`]. It
+    /// outlasts a lost quorum, after which the replica may lead the same term again.
     pub async fn run(self, events: mpsc::Receiver<Event>) {
         let (requests, queued) = mpsc::channel(QUEUE_MAX);
         let (outputs, unsent) = mpsc::unbounded_channel();
@@ -217,7 +216,8 @@ impl Term {
         self.gateway.lag_monitor.max_lag(now).max(of_polls)
     }
 
-    /// Ends when the renewer does.
+    /// Ends when the renewer does, or when an import begins. The renewer cannot check that, because
+    /// it must never wait for the ledger's lock.
     async fn run_coordinator(
         &self,
         mut requests: mpsc::Receiver<Request>,
@@ -229,6 +229,11 @@ impl Term {
         let mut revisions = node.subscribe();
         let mut proposals = JoinSet::new();
         let mut revision = *revisions.borrow();
+        // The loop sees only the changes after that revision.
+        if !node.read(may_serve_agents) {
+            return;
+        }
+
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut coordinator = self.start_coordinator();
@@ -283,6 +288,9 @@ impl Term {
             }
 
             if coordinator.needs_ledger() {
+                if !node.read(may_serve_agents) {
+                    break;
+                }
                 node.read(|ledger| coordinator.read_ledger(ledger));
             }
             let wall_clock = to_millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
+use tracing::warn;
 
 use super::agents::{LastSeen, authorize_agent};
 use super::calling_agents::CallingAgents;
@@ -173,19 +174,11 @@ async fn run_leader_terms(
 ) {
     let mut leadership = node.leadership();
     while let Ok(Some(term)) = leadership.wait_for(Option::is_some).await.map(|term| *term) {
-        let (sender, events) = mpsc::channel(EVENTS_MAX);
-        let (begin, mut has_begun) = watch::channel(false);
+        let (started, mut running) = watch::channel(None);
 
         let work = async {
             match &gateway {
-                Some(gateway) => {
-                    // Until its import ends, a restored ledger has the Egresses of its backup.
-                    await_adoption(&node).await;
-                    begin.send_replace(true);
-                    Term::new(node.clone(), term, gateway.clone())
-                        .run(events)
-                        .await;
-                }
+                Some(gateway) => serve_between_imports(&node, term, gateway, &started).await,
                 // The sessions stay in the ledger, because their leases may still run.
                 None if node.read(Ledger::liveness) != Liveness::Kubelet => {
                     let put = PutSessions {
@@ -204,8 +197,8 @@ async fn run_leader_terms(
                 let leads = *leadership.borrow_and_update();
 
                 // Streams wait for this sender, so no agent is served before the import has ended.
-                let may_serve = *has_begun.borrow_and_update() && leads == Some(term);
-                leading.send_replace(may_serve.then(|| sender.clone()));
+                let sender = running.borrow_and_update().clone();
+                leading.send_replace(if leads == Some(term) { sender } else { None });
 
                 // A replica that has only lost its lease may resume in the same term.
                 if leads != Some(term) && (leads.is_some() || node.status().await.term > term) {
@@ -213,7 +206,7 @@ async fn run_leader_terms(
                 }
                 tokio::select! {
                     _ = timeout(TERM_CHECK_INTERVAL, leadership.changed()) => {}
-                    _ = has_begun.changed() => {}
+                    _ = running.changed() => {}
                 }
             }
         };
@@ -222,6 +215,29 @@ async fn run_leader_terms(
             () = work => {}
             () = until_over => {}
         }
+    }
+}
+
+/// Runs the term's task whenever no import is in progress. Until its import ends, a ledger that was
+/// restored or has gone back has outdated Egresses. The bridge finds the latter only after the
+/// election.
+async fn serve_between_imports(
+    node: &Node,
+    term: u64,
+    gateway: &Arc<Gateway>,
+    started: &watch::Sender<TermSender>,
+) {
+    loop {
+        await_adoption(node).await;
+
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
+        started.send_replace(Some(sender));
+        Term::new(node.clone(), term, gateway.clone())
+            .run(events)
+            .await;
+
+        started.send_replace(None);
+        warn!("the gateway stops serving agents until existing allocations are imported again");
     }
 }
 
@@ -379,5 +395,93 @@ impl gateway_server::Gateway for GatewayService {
         let source = (address.to_canonical(), port).into();
         let explained = self.query_term_task(|answer| Event::ExplainPort { source, answer });
         Ok(Response::new(explained.await?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_bridge::gateway::GatewayView;
+    use holdfast_gateway::GatewayOptions;
+    use holdfast_raft::NodeConfig;
+    use holdfast_statemachine::{Adopt, Command, Source, rules};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_secs(20);
+
+    /// Starts a Raft cluster of one replica, and waits until it is at the newest version.
+    async fn start_leader(directory: &std::path::Path, address: String) -> Node {
+        let mut config = NodeConfig::new("a".to_owned(), directory, address.clone());
+        config.initial_members = vec![("a".to_owned(), address)];
+        config.disk_watermark = 0;
+        let node = Node::start(config).await.expect("an empty replica starts");
+        let deadline = Instant::now() + PATIENCE;
+        node.ready(deadline).await.expect("it elects itself");
+
+        let mut revisions = node.subscribe();
+        let is_raised = |_: &_| node.store().meta().rules == rules::NEWEST;
+        timeout(PATIENCE, revisions.wait_for(is_raised))
+            .await
+            .expect("the cluster version is raised")
+            .expect("the replica runs");
+        node
+    }
+
+    async fn adopt(node: &Node, step: Adopt) {
+        let command = Command {
+            source: Source::Kubernetes,
+            only_in_term: None,
+            action: Action::Adopt(step),
+        };
+        let proposed = node.propose_here(vec![command], Instant::now() + PATIENCE);
+        for outcome in proposed.await.expect("it is applied").outcomes {
+            outcome.expect("it is accepted");
+        }
+    }
+
+    async fn await_serving(leading: &mut watch::Receiver<TermSender>, serves: bool) -> TermSender {
+        let changed = leading.wait_for(|sender| sender.is_some() == serves);
+        timeout(PATIENCE, changed)
+            .await
+            .expect("the gateway starts or stops")
+            .expect("the leader's task runs")
+            .clone()
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_gateway_stops_while_a_reopened_ledger_imports() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("it is bound").to_string();
+        let node = start_leader(directory.path(), address).await;
+        let options = GatewayOptions {
+            liveness: Liveness::Session,
+            lease: Duration::from_secs(3),
+            restart_lease: Duration::ZERO,
+            election: Duration::from_secs(1),
+            vanish_share: 100,
+        };
+        let gateway = Arc::new(Gateway::new(options, Arc::new(GatewayView::default())));
+        let (sender, mut leading) = watch::channel(None);
+        let task = tokio::spawn(run_leader_terms(node.clone(), Some(gateway), sender));
+
+        let mode = Mode::Standalone;
+        adopt(&node, Adopt::Begin { mode }).await;
+        // The second round shows that the gateway resumes.
+        for _ in 0..2 {
+            adopt(&node, Adopt::End).await;
+            let events = await_serving(&mut leading, true).await.expect("it serves");
+            let (asked, answer) = oneshot::channel();
+            assert!(events.send(Event::Describe(asked)).await.is_ok());
+            answer.await.expect("the coordinator runs");
+
+            adopt(&node, Adopt::Reopen).await;
+            await_serving(&mut leading, false).await;
+            assert!(events.is_closed(), "the agents' streams must end");
+        }
+
+        task.abort();
+        node.stop().await;
     }
 }
