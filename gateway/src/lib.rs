@@ -89,7 +89,7 @@ mod witnesses;
 pub use coordinator::may_serve_agents;
 pub use gateway::Gateway;
 pub use messages::Hello;
-pub use options::{GatewayOptions, LEASE_MAX};
+pub use options::{GatewayOptions, LEASE_MAX, with_margin};
 pub use recorder::record;
 pub use streams::{Event, LeaderMessages};
 pub use term::{Term, simulates_large_cluster};

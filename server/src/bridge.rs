@@ -11,6 +11,7 @@ use holdfast_bridge::pods::PodView;
 use holdfast_bridge::report::Report;
 use holdfast_bridge::session::{self, Options, Unfit};
 use holdfast_bridge::trace::Trace;
+use holdfast_gateway::with_margin;
 use holdfast_k8s_objects::key::Key;
 use holdfast_k8s_tokens::{NodeTokens, Tokens};
 use holdfast_raft::{Node, ProposeError, Traces};
@@ -61,7 +62,9 @@ impl Bridge {
         let client = Kubeconfig::default().client().await?;
         let token_client = Kubeconfig::default().client().await?;
         let view = Arc::<GatewayView>::default();
-        let restart_lease = gateway.as_ref().map_or_default(|it| it.restart_lease);
+        let restart_lease = gateway
+            .as_ref()
+            .map_or_default(|options| with_margin(options.restart_lease));
         let gateway = gateway.map(|options| Arc::new(Gateway::new(options, view.clone())));
         let options = Options {
             gateway: gateway.is_some().then_some(view),

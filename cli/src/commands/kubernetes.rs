@@ -42,7 +42,7 @@ pub fn print_bridge_status(it: &v1::KubernetesStatus, replica: &str) -> Result<(
                 it.mode, it.phase, unfit.at
             );
             print_line(format_args!(
-                "{since}; reconciliation is paused until this is fixed: {}",
+                "{since}; reconciliation is paused: {}",
                 unfit.why
             ))?;
         }

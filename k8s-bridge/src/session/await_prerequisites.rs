@@ -137,7 +137,10 @@ async fn acquire_lease(lease: &GroupLease, report: &Report) -> Result<(), Unfit>
     let mut failures = 0;
     loop {
         match lease.take().await {
-            Ok(taken) => return taken.map_err(|holder| Unfit::OtherGroup { holder }),
+            Ok(taken) => {
+                let expiry = lease.expiry();
+                return taken.map_err(|holder| Unfit::OtherGroup { holder, expiry });
+            }
             Err(error) => {
                 warn!(
                     error,

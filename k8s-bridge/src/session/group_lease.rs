@@ -4,7 +4,7 @@
 //! continues with the Lease at once. Two installations would allocate the same addresses, so a
 //! leader acquires the Lease before any other API request, and renews it while it leads.
 //!
-//! That needs no common clock. As in `client-go` leader election, the Lease expires only once a
+//! No clocks are compared. As in `client-go` leader election, the Lease expires only once a
 //! candidate has seen no change to it for [`DURATION`]. The holder stops writing once its last
 //! renewal is older than `WRITES`. The difference is the request timeout, so a request sent in time
 //! completes or is abandoned before another installation acts. This is not fencing: a request can
@@ -56,15 +56,6 @@ pub async fn is_readable(client: &Client) -> bool {
         .is_ok()
 }
 
-/// The age of the last renewal by the wall clock. Zero if that is unknown or in the future.
-fn time_since_renewal(lease: &Lease) -> Duration {
-    let renewed = lease.spec.as_ref().and_then(|it| it.renew_time.as_ref());
-    let millis = renewed.map_or(0, |at| {
-        Timestamp::now().as_millisecond() - at.0.as_millisecond()
-    });
-    Duration::from_millis(millis.try_into().unwrap_or(0))
-}
-
 /// The Lease as the leader of one Raft cluster sees it, during one leader session.
 pub struct GroupLease {
     leases: Api<Lease>,
@@ -80,8 +71,8 @@ pub struct GroupLease {
     volume: Option<Arc<DataVolume>>,
     /// The ledger whose revision the Lease records.
     ledger: Option<TermLedger>,
-    /// How long an agent may keep its IPs after another Raft cluster's leader has stopped.
-    restart_lease: Duration,
+    /// How long another Raft cluster's Lease must stay unchanged before this one takes it.
+    expiry: Duration,
 }
 
 impl GroupLease {
@@ -101,7 +92,7 @@ impl GroupLease {
             restores: Arc::default(),
             volume: None,
             ledger: None,
-            restart_lease: Duration::ZERO,
+            expiry: DURATION,
         }
     }
 
@@ -124,11 +115,19 @@ impl GroupLease {
 
     /// Takes over from another Raft cluster only once a restart lease of this length has ended. A
     /// backup lacks those that were granted after it, so their IPs could get a second Node.
+    ///
+    /// The Lease's `renewTime` cannot shorten that wait, because a leader grants restart leases
+    /// without the API server.
     pub(super) fn with_restart_lease(self, restart_lease: Duration) -> GroupLease {
         GroupLease {
-            restart_lease,
+            expiry: DURATION.max(restart_lease),
             ..self
         }
+    }
+
+    /// How long another Raft cluster's Lease must stay unchanged before this one takes it.
+    pub(super) fn expiry(&self) -> Duration {
+        self.expiry
     }
 
     /// Acquires the Lease unless it is already held. The inner error is the other Raft cluster that
@@ -272,19 +271,12 @@ impl GroupLease {
         }
     }
 
-    /// Whether another Raft cluster's Lease has been unchanged for its whole duration, and its
-    /// restart leases have ended.
+    /// Whether another Raft cluster's Lease has been unchanged for long enough.
     fn is_expired(&self, lease: &Lease) -> bool {
         let version = lease.resource_version().unwrap_or_default();
         let mut other = self.other.lock();
         match &*other {
-            Some((seen, since)) if *seen == version => {
-                // Its leader may have granted one until the next renewal was due. The wall clock
-                // spares a late restore the wait, and a wrong one cannot prolong it.
-                let unchanged = since.elapsed();
-                let idle = unchanged.max(time_since_renewal(lease));
-                unchanged >= DURATION && idle >= RENEWAL + self.restart_lease
-            }
+            Some((seen, since)) if *seen == version => since.elapsed() >= self.expiry,
             _ => {
                 *other = Some((version, Instant::now()));
                 false

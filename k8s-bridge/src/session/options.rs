@@ -29,7 +29,7 @@ pub struct Options {
     pub recheck_period: Duration,
     /// The Egress gateway's view, if agents host egress IPs. That needs mode `standalone`.
     pub gateway: Option<Arc<GatewayView>>,
-    /// The longest lease with which the gateway lets an agent restart. Zero without a gateway.
+    /// The gateway's longest restart lease, with the margin for clock drift. Zero without a gateway.
     pub restart_lease: Duration,
     /// Whether the annotation `holdfast.dev/recorded-ips` is only read, and never written.
     pub has_read_only_records: bool,

@@ -1,5 +1,7 @@
 //! Checks that the cluster meets the mode's prerequisites.
 
+use std::time::Duration;
+
 use holdfast_k8s_client::{or_absent, pause, with_timeout};
 use holdfast_k8s_objects::crds;
 use holdfast_k8s_preflight::antrea_controller::AntreaController;
@@ -76,15 +78,17 @@ pub enum Unfit {
         /// Why it may write them.
         why: String,
     },
-    /// Another Raft cluster manages this Kubernetes cluster.
+    /// Another Raft cluster manages this Kubernetes cluster, or did until recently.
     #[error(
-        "{holder} already manages this Kubernetes cluster: two installations would allocate the same addresses; stop \
-         one of them. This one takes over once the Lease {}/{} has not been renewed for at least {} s",
-        group_lease::NAMESPACE, group_lease::NAME, group_lease::DURATION.as_secs()
+        "{holder} holds the Lease {}/{}, and this one takes over after {} s without a renewal. After a restore or a \
+         reinstall, wait for that. If the renewals go on, two installations are running: stop one",
+        group_lease::NAMESPACE, group_lease::NAME, expiry.as_secs()
     )]
     OtherGroup {
         /// The other Raft cluster.
         holder: Holder,
+        /// How long its Lease must stay unchanged.
+        expiry: Duration,
     },
 }
 

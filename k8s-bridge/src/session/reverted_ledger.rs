@@ -48,7 +48,8 @@ pub async fn reopen_if_reverted(ledger: &TermLedger, lease: &Lease) -> Result<()
         warn!(
             recorded,
             revision,
-            "the ledger has gone back, as when the replicas' disks are reverted; run `holdfast recover`"
+            "the ledger has gone back, as when the replicas' disks are reverted; run \
+             `holdfast recover --kubernetes --survivor POD --force-new-group --force`"
         );
         // It is rejected in mode `antrea`, and before the first adoption, which imports anyway.
         ledger.propose(vec![Action::Adopt(Adopt::Reopen)]).await?;

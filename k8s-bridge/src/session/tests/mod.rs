@@ -231,21 +231,16 @@ async fn even_a_new_cluster_waits_for_another_clusters_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_restore_soon_after_the_last_renewal_waits_for_the_restart_leases() {
-    let restored = || adopted(Mode::Standalone).restore_copy();
-    for (ledger, renewed, seconds) in [
-        (restored(), None, 65..=70),
-        (restored(), Some("2100-01-01T00:00:00.000000Z"), 65..=70),
-        (restored(), Some("2020-01-01T00:00:00.000000Z"), 30..=35),
-        (InMemory::new(), None, 30..=35),
-    ] {
+async fn only_a_restore_waits_for_the_restart_leases_however_old_the_last_renewal() {
+    let restored = adopted(Mode::Standalone).restore_copy();
+    for (ledger, seconds) in [(restored, 60), (InMemory::new(), 30)] {
         let api = api(&json!(crds::STANDALONE));
         let lost = GroupLease::new(&api.client(), "lost");
         assert_eq!(lost.take().await, Ok(Ok(())));
         let path = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/holdfast";
-        if let Some(time) = renewed {
-            api.put(path, |lease| lease["spec"]["renewTime"] = time.into());
-        }
+        api.put(path, |lease| {
+            lease["spec"]["renewTime"] = "2020-01-01T00:00:00.000000Z".into();
+        });
 
         let began = Instant::now();
         let options = Options {
@@ -253,11 +248,17 @@ async fn only_a_restore_soon_after_the_last_renewal_waits_for_the_restart_leases
             ..Options::default()
         };
         let bridge = Bridge::start_with(ledger, api, options);
+        let Phase::Unfit { why, .. } = bridge.phase(is_unfit).await else {
+            panic!("it is unfit")
+        };
+
+        let expiry = Duration::from_secs(seconds);
         while bridge.api.get(path)["spec"]["holderIdentity"] == "lost" {
-            assert!(began.elapsed().as_secs() <= *seconds.end(), "{renewed:?}");
+            assert!(began.elapsed() <= expiry + RENEWAL, "{why}");
             sleep(Duration::from_secs(1)).await;
         }
-        assert!(began.elapsed().as_secs() >= *seconds.start(), "{renewed:?}");
+        assert!(began.elapsed() >= expiry, "{why}");
+        assert!(why.contains(&format!("after {seconds} s")), "{why}");
     }
 }
 

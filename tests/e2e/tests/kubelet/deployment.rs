@@ -63,11 +63,11 @@ pub fn documented(heading: &str) -> &'static str {
         .expect("a block")
 }
 
-/// Runs the section "Verify" of a page, and compares the output.
+/// Runs a section of a page, and compares the output.
 #[track_caller]
-pub fn verify(replicas: &Replicas, page: &str) {
+pub fn follow_section(replicas: &Replicas, page: &str, heading: &str) {
     let mut terminal = Terminal::new(&replicas.cluster, ROOT.as_ref());
-    terminal.follow(&Page::read(page).section("Verify"));
+    terminal.follow(&Page::read(page).section(heading));
     terminal.finish();
 }
 
@@ -338,7 +338,7 @@ async fn deleting_a_dead_node_moves_its_replica(replicas: &mut Replicas) {
         after[2].id, before[2].id,
         "an id whose data is lost is never used again"
     );
-    verify(replicas, "docs/operations/members.md");
+    follow_section(replicas, "docs/operations/members.md", "Verify");
 }
 
 async fn pods_have_kept_their_addresses(replicas: &Replicas) {

@@ -9,9 +9,10 @@ use holdfast_e2e::tools::tool;
 use holdfast_test_support::requests::{grant, propose, put_pool};
 use holdfast_test_support::{Process, Ran};
 
-use crate::deployment::{documented, status, verify};
+use crate::deployment::{documented, follow_section, status};
 use crate::wait::eventually;
 
+const PAGE: &str = "docs/operations/backup-and-restore.md";
 /// What fits into a ConfigMap.
 const SMALL: u64 = 1 << 20;
 
@@ -95,7 +96,8 @@ pub async fn from_one_survivor(replicas: &Replicas) {
     let before = held();
     restore(replicas, &directory, &format!("{command} --force")).await;
     assert_eq!(held(), before);
-    verify(replicas, "docs/operations/backup-and-restore.md");
+    follow_section(replicas, PAGE, "Wait for the import");
+    follow_section(replicas, PAGE, "Verify");
 
     // This is the state after an interruption while the others are added.
     replicas
@@ -150,6 +152,7 @@ pub async fn from_a_large_file_that_is_older_than_a_pod(replicas: &Replicas) {
     )
     .await;
     assert!(holds(replicas, "saved") && !holds(replicas, "unsaved"));
+    follow_section(replicas, PAGE, "Wait for the import");
     let uid = cluster.kube("get pod db-0 --output=jsonpath={.metadata.uid}");
     eventually("the running Pod has its attachment", async || {
         let all = replicas
@@ -226,4 +229,5 @@ pub async fn from_the_archive(replicas: &Replicas) {
     )
     .await;
     assert!(holds(replicas, "archived") && !holds(replicas, "unarchived"));
+    follow_section(replicas, PAGE, "Wait for the import");
 }
