@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_statemachine::adopt::Adopt;
 use holdfast_statemachine::change::MoveReason;
-use holdfast_statemachine::command::ReleaseGrant;
+use holdfast_statemachine::command::{Grant, Owner, OwnerRef, ReleaseGrant};
 use holdfast_statemachine::row::Holder;
 use holdfast_statemachine::{
     Action, Cause, Change, Command, Entry, Event, Ledger, Outcome, Rejection, Revision,
@@ -343,12 +343,12 @@ fn previews_tell_what_happens(
                 only_in_term: None,
                 ..command.clone()
             };
-            prop_assert_eq!(
-                ledger.preview(&again),
-                Ok(Vec::new()),
-                "it was just done: {:#?}",
-                again
-            );
+            let repeated = ledger.preview(&again);
+            let meets_other_pod = has_namesake_of_other_source(&again, &entries[..=i])
+                && matches!(repeated, Err(Rejection::OtherSource { .. }));
+            if !meets_other_pod {
+                prop_assert_eq!(repeated, Ok(Vec::new()), "it was just done: {:#?}", again);
+            }
         }
         if i % 4 != from {
             continue;
@@ -432,6 +432,27 @@ fn changes_nothing_again(command: &Command) -> bool {
             | Action::Detach(_)
             | Action::Adopt(Adopt::Begin { .. } | Adopt::End)
     )
+}
+
+/// Whether a command releases a Pod under whose name another source has granted to another Pod. Its
+/// repetition then finds that Pod, and is refused: R1.12.
+fn has_namesake_of_other_source(command: &Command, history: &[Entry]) -> bool {
+    let Action::ReleaseGrant(release) = &command.action else {
+        return false;
+    };
+
+    let earlier = history.iter().flat_map(|entry| &entry.commands);
+    let mut of_others = earlier.filter(|other| other.source != command.source);
+    of_others.any(|other| match &other.action {
+        Action::Grant(Grant {
+            owner: Owner::Pod(pod),
+            ..
+        }) => {
+            let name = OwnerRef::Pod(pod.namespace.clone(), pod.name.clone());
+            name == release.owner && pod.uid != release.uid
+        }
+        _ => false,
+    })
 }
 
 /// The refusals that a history meets, and what it reaches of lost Pods, attachments and sessions.

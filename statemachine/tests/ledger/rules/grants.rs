@@ -21,6 +21,7 @@ on_both!(
     a_refused_grant_frees_nothing,
     releases_name_what_they_release,
     a_pod_bound_elsewhere_does_not_hide_a_grant,
+    a_repeated_release_meets_another_sources_pod_of_that_name,
     other_sources_are_refused,
     a_stale_term_changes_nothing,
     a_sweep_takes_what_is_unchanged,
@@ -235,6 +236,31 @@ fn a_pod_bound_elsewhere_does_not_hide_a_grant<M: Machine>() {
     ));
     assert!(outcome.changed);
     assert!(fixture.held(&ip_pool("four")).is_empty());
+}
+
+/// R1.12, R7.10. Once its own Pod is gone, the name stands for the other.
+fn a_repeated_release_meets_another_sources_pod_of_that_name<M: Machine>() {
+    let mut fixture = fixture::<M>();
+    fixture.reserve("s", spec(1, &["four"]));
+    let bound = Owner::Pod(crate::fixture::pod_of("s", 0, "bound"));
+    fixture.act(grant(bound, &["four"]));
+    let plain = Owner::Pod(PodOwner {
+        ordinal: None,
+        ..crate::fixture::pod_of("s", 0, "plain")
+    });
+    let granted = fixture.attempt_from(Source::Api, grant(plain, &["four"]));
+    assert!(granted.expect("an IP is free").changed);
+
+    let release_bound = || release(OwnerRef::Pod("n".into(), "s-0".into()), "bound", None);
+    assert!(fixture.act(release_bound()).changed);
+    let refused = fixture
+        .attempt(release_bound())
+        .expect_err("another source's");
+    assert_eq!(refused.code(), "OtherSource");
+    assert!(fixture.changes.is_empty());
+    assert!(
+        matches!(fixture.holder("10.0.0.11"), Some(Holder::Pod { pod, .. }) if &*pod.uid == "plain")
+    );
 }
 
 /// R1.11 to R1.14
