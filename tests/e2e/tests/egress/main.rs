@@ -136,7 +136,6 @@ const FAILOVER: &[Case<Lab>] = &[
     case!(outages::with_full_disks_an_agent_restarts_and_keeps_its_addresses),
     case!(witnesses::silent_ones_are_reported_with_a_remedy_for_a_ready_node),
     case!(restore::an_old_backup_gives_no_pod_a_wrong_ip_and_costs_less_than_a_failover),
-    case!(restore::pools_wait_for_a_silent_agent),
     case!(transactions::a_long_foreign_one_loses_no_packet),
     case!(fencing::random_faults_never_give_an_address_two_nodes),
     // The replicas' watches back off after this, which would delay a later case.
@@ -230,6 +229,9 @@ const FLOATING: &[Case<Lab>] = &[
     case!(floating::it_opens_no_port_of_a_node_nor_of_the_next_pod),
 ];
 
+/// This leaves a Raft cluster of one member, which has no port certificates.
+const RESTORED: &[Case<Lab>] = &[case!(restore::pools_wait_for_a_silent_agent)];
+
 const SCOPES: &[Case<Lab>] = &[
     case!(scopes::an_ip_whose_rules_are_refused_fails_alone_and_moves_once),
     case!(scopes::a_pods_node_that_refuses_the_rules_drops_only_that_egress),
@@ -293,6 +295,7 @@ fn main() -> ExitCode {
         Suite::new("releases", STORED),
         Suite::new("links_of_pods", IDENTITY),
         Suite::new("tuples", REPLIES),
+        Suite::new("one_replica", RESTORED),
         // A fourth lab beside those would starve all of them on two cores.
         Suite::new("sites", SITES).alone(),
         Suite::new("one_to_one", FLOATING).alone(),

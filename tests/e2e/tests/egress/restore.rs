@@ -74,7 +74,9 @@ pub fn an_old_backup_gives_no_pod_a_wrong_ip_and_costs_less_than_a_failover(lab:
     );
 
     // A new installation over running agents has no backup at all.
-    reinstall(lab);
+    lab.replicas.lose_data();
+    lab.free_controller_lease();
+    lab.replicas.heal();
     expect_recovery(lab, &flows);
     fs::remove_file(backup).expect("removes");
 }
@@ -121,16 +123,6 @@ pub fn pools_wait_for_a_silent_agent(lab: &mut Lab) {
     }
     lab.objects.delete(Kind::IpPool, "vms");
     fs::remove_file(backup).expect("removes");
-
-    // The restored Raft cluster has one member, and the next case needs three.
-    reinstall(lab);
-    lab.expect_sessions();
-}
-
-fn reinstall(lab: &mut Lab) {
-    lab.replicas.lose_data();
-    lab.free_controller_lease();
-    lab.replicas.heal();
 }
 
 fn create(lab: &Lab, (name, pods, addresses, node): Tenant) {
