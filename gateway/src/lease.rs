@@ -40,6 +40,20 @@ fn is_continued_by(before: &v1::Assignment, now: &v1::Assignment) -> bool {
     before.egress == now.egress && before.epoch != now.epoch && before.epoch != 0 && now.epoch != 0
 }
 
+/// Takes only the bad news from a report that is no heartbeat. Its mappings count, and would open a
+/// readiness gate together with an older report's hosting. Returns whether that changes anything.
+fn forget_unhosted(known: &mut Carried, reported: &Carried) -> bool {
+    let mut has_changed = false;
+    for (address, before) in known {
+        let is_hosted = reported.get(address).is_some_and(|now| now.realised);
+        if before.realised && !is_hosted {
+            before.realised = false;
+            has_changed = true;
+        }
+    }
+    has_changed
+}
+
 fn is_released(carried: &Carried, address: &IpAddr) -> bool {
     carried
         .get(address)
@@ -456,7 +470,7 @@ impl Agent {
         let is_closed = |address: &IpAddr| is_current && is_released(&carried, address);
         if is_release_overdue(&unreleased, is_closed, options.lease, now) {
             debug!(%node, ips = ?unreleased.keys(), "granting no lease: a release is overdue");
-            return false;
+            return forget_unhosted(&mut self.carried, &carried);
         }
 
         // From here on, the report counts as a heartbeat.
