@@ -341,20 +341,20 @@ fn wanted_ordinals(row: &ReservationRow) -> std::ops::Range<u32> {
 /// Whether an ordinal is wanted, and if not, how long it keeps its addresses.
 fn ordinal_state(row: Option<&OrdinalRow>, wanted: bool) -> String {
     let Some(row) = row.filter(|row| !wanted || row.retained.is_some()) else {
-        return if wanted { "needed" } else { "not needed" }.to_owned();
+        return if wanted { "wanted" } else { "not wanted" }.to_owned();
     };
     match (row.retained, row.left, &row.pod) {
         (Some(retained), ..) => format!("retained until {}", time(retained.until)),
         (None, Some(Retention::After(millis)), Some(_)) if millis > 0 => {
             format!(
-                "not needed: retained until {} after its Pod is gone",
+                "not wanted: retained until {} after its Pod is gone",
                 retention(Retention::After(millis))
             )
         }
-        (None, _, Some(_)) => "not needed: retained while it has a Pod".to_owned(),
+        (None, _, Some(_)) => "not wanted: retained while it has a Pod".to_owned(),
         // By the rule `retain`. Under any other rule, the next entry retains the ordinal for a time
         // or frees it.
-        (None, _, None) => "not needed: retained".to_owned(),
+        (None, _, None) => "not wanted: retained".to_owned(),
     }
 }
 

@@ -410,9 +410,9 @@ async fn a_retained_address_shows_its_expiry() {
             ("10.0.0.10", "the ordinal is retained until 1970-01-08T"),
             (
                 "default/scaled",
-                "it is not waiting for anything; 1 ordinal is not needed: retained",
+                "it is not waiting for anything; 1 ordinal is not wanted: retained",
             ),
-            ("10.0.0.11", "the ordinal is not needed: retained"),
+            ("10.0.0.11", "the ordinal is not wanted: retained"),
         ],
     )
     .await;

@@ -248,11 +248,11 @@ async fn ordinals_of_a_previous_stateful_set_show_their_retention_rule() {
     assert_eq!(
         shown,
         [
-            (0, true, "needed"),
+            (0, true, "wanted"),
             (
                 1,
                 false,
-                "not needed: retained until 1m after its Pod is gone"
+                "not wanted: retained until 1m after its Pod is gone"
             )
         ]
     );
