@@ -381,7 +381,7 @@ pub fn subject(action: &Action) -> (String, String) {
         Action::Fence(it) => of("Node", &it.node),
         Action::Pin(it) => of("Egress", &it.egress),
         Action::Unpin(it) => of("Egress", &it.egress),
-        Action::Rebalance(_) => of("", "assignments"),
+        Action::Rebalance(_) => of("", "placements"),
         Action::PutSettings(_) | Action::PutAllocationOrder(_) => of("", "settings"),
         Action::Sweep(it) => it
             .gone
