@@ -141,7 +141,7 @@ impl ListView for RealisedEgress {
     const HEADERS: &'static [&'static str] = &[
         "EGRESS", "IP", "ASSIGNED", "POOL", "STATE", "HOSTED", "SINCE", "PACKETS", "REASON", "PODS",
     ];
-    const USUAL_HEADERS: &'static [&'static str] =
+    const DEFAULT_HEADERS: &'static [&'static str] =
         &["EGRESS", "IP", "ASSIGNED", "STATE", "HOSTED", "REASON"];
     const VOLATILE_COLUMN: Option<&'static str> = Some("PACKETS");
     const VOLATILE_FIELDS: &'static [&'static str] = &["packets", "bytes"];

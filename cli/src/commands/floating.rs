@@ -99,7 +99,7 @@ impl<T: ToJson> ToJson for WithFloatingIps<T> {
 
 impl<T: ListView> ListView for WithFloatingIps<T> {
     const HEADERS: &'static [&'static str] = T::HEADERS;
-    const USUAL_HEADERS: &'static [&'static str] = T::USUAL_HEADERS;
+    const DEFAULT_HEADERS: &'static [&'static str] = T::DEFAULT_HEADERS;
 
     fn id(&self) -> String {
         self.item.id()

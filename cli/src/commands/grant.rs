@@ -105,7 +105,7 @@ pub struct ReleaseArgs {
 
 impl ListView for v1::HeldAddress {
     const HEADERS: &'static [&'static str] = &["ADDRESS", "POOL", "OWNER", "REVISION", "SINCE"];
-    const USUAL_HEADERS: &'static [&'static str] = &["ADDRESS", "POOL", "OWNER"];
+    const DEFAULT_HEADERS: &'static [&'static str] = &["ADDRESS", "POOL", "OWNER"];
 
     fn id(&self) -> String {
         self.address.clone()

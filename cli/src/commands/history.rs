@@ -121,7 +121,7 @@ pub fn format_cause(cause: &str) -> String {
 const HEADERS: [&str; 7] = [
     "ADDRESS", "WHAT", "WHO", "FROM", "TO", "BEGUN BY", "ENDED BY",
 ];
-const USUAL_HEADERS: [&str; 5] = ["ADDRESS", "WHAT", "FROM", "TO", "WHO"];
+const DEFAULT_HEADERS: [&str; 5] = ["ADDRESS", "WHAT", "FROM", "TO", "WHO"];
 
 /// One end of an interval: to the second, or in full with its revision.
 fn format_end(at: &str, revision: u64, is_wide: bool) -> String {
@@ -207,7 +207,7 @@ fn history_table(
     for (_, line) in lines {
         table.push(line);
     }
-    table.select_columns(if is_wide { &HEADERS } else { &USUAL_HEADERS })
+    table.select_columns(if is_wide { &HEADERS } else { &DEFAULT_HEADERS })
 }
 
 /// The time that was asked for, if no record of it can be missing. All times have one format, which

@@ -28,7 +28,7 @@ pub trait ListView: ToJson {
     const HEADERS: &'static [&'static str];
     /// The columns without `-o wide`, which fit a terminal of 120. Only the last can be folded, so
     /// no other may have a text of any length.
-    const USUAL_HEADERS: &'static [&'static str] = Self::HEADERS;
+    const DEFAULT_HEADERS: &'static [&'static str] = Self::HEADERS;
     /// The column that changes all the time, if there is one. `--watch` prints no line for that
     /// alone.
     const VOLATILE_COLUMN: Option<&'static str> = None;
@@ -75,7 +75,7 @@ fn select_headers<T: ListView>(format: Format) -> &'static [&'static str] {
     if format == Format::Wide {
         T::HEADERS
     } else {
-        T::USUAL_HEADERS
+        T::DEFAULT_HEADERS
     }
 }
 

@@ -241,7 +241,7 @@ impl ListView for NodeWithSession {
         "BGP",
         "PROBLEMS",
     ];
-    const USUAL_HEADERS: &'static [&'static str] = &[
+    const DEFAULT_HEADERS: &'static [&'static str] = &[
         "NODE",
         "STATE",
         "EGRESS-IPS",
@@ -330,7 +330,7 @@ impl ListView for v1::Attachment {
         "CONTAINER",
         "SINCE",
     ];
-    const USUAL_HEADERS: &'static [&'static str] = &["POD", "INTERFACE", "ADDRESSES", "NETWORK"];
+    const DEFAULT_HEADERS: &'static [&'static str] = &["POD", "INTERFACE", "ADDRESSES", "NETWORK"];
 
     fn id(&self) -> String {
         format!("{}/{}", self.container, self.interface)

@@ -79,7 +79,7 @@ impl ListView for v1::Pool {
         "RANGES",
         "STATE",
     ];
-    const USUAL_HEADERS: &'static [&'static str] = &[
+    const DEFAULT_HEADERS: &'static [&'static str] = &[
         "KIND",
         "NAME",
         "TOTAL",

@@ -109,7 +109,7 @@ impl ListView for v1::Reservation {
         "REASON",
         "MESSAGE",
     ];
-    const USUAL_HEADERS: &'static [&'static str] = &[
+    const DEFAULT_HEADERS: &'static [&'static str] = &[
         "STATEFULSET",
         "PHASE",
         "REPLICAS",

@@ -103,7 +103,7 @@ impl ListView for v1::SetAsideAddress {
         "UNTIL",
         "REASON",
     ];
-    const USUAL_HEADERS: &'static [&'static str] =
+    const DEFAULT_HEADERS: &'static [&'static str] =
         &["ADDRESS", "OWNER", "OTHERS-GET-IT", "UNTIL", "REASON"];
 
     fn id(&self) -> String {

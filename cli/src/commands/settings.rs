@@ -230,7 +230,7 @@ fn version_hold_warning(
 pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), Failure> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Shown {
+    struct SettingsOutput {
         header: Json,
         settings: Json,
         allocation_order: String,
@@ -274,7 +274,7 @@ pub async fn run(arguments: &ClientArguments, verb: SettingsVerb) -> Result<(), 
     }
     output::print_value(
         arguments.output,
-        &Shown {
+        &SettingsOutput {
             header: Json::from_message(&header),
             settings: Json::from_message(&settings),
             allocation_order: order,

@@ -129,7 +129,7 @@ async fn fetch_statuses(arguments: &ClientArguments) -> Result<(Statuses, Quorum
             client.status(v1::StatusRequest {}).await
         })
         .await?;
-        let quorum = judge_quorum(&statuses).await;
+        let quorum = check_quorum(&statuses).await;
 
         let is_settled = matches!(quorum, Quorum::Led { .. } | Quorum::Lost { .. });
         if is_settled || began.elapsed() >= wait {
@@ -146,7 +146,7 @@ async fn fetch_statuses(arguments: &ClientArguments) -> Result<(Statuses, Quorum
     }
 }
 
-async fn judge_quorum(statuses: &Statuses) -> Quorum {
+async fn check_quorum(statuses: &Statuses) -> Quorum {
     let answered = &statuses.answered;
     let lists: Vec<_> = answered
         .iter()
