@@ -322,6 +322,28 @@ async fn a_new_ledger_returns_a_pods_ip_only_from_an_open_pool_that_it_names() {
     }
 }
 
+/// Pins the oracle's exemption for a displaced Pod.
+#[tokio::test(start_paused = true)]
+async fn a_pod_whose_lost_ip_is_fixed_for_another_ordinal_asks_to_be_replaced() {
+    let steps = [Create(Db), Change(Db, ListGate), Change(Db, FixIps(1))];
+    let mut history = start(&steps, &["10.3.0.101", "10.3.0.102"]).await;
+
+    let loss = [EditPool(Lan, Deleted), LoseLedger, Change(Db, FixIps(0))];
+    history.expect(&loss, &["", ""]).await;
+    history
+        .expect(&[EditPool(Lan, Open)], &["", "10.3.0.101"])
+        .await;
+
+    // The ordinal keeps the IP while its next Pod waits for the first one to be ready.
+    history.expect(&[Change(Db, Evict(1))], &[""]).await;
+    let message = history.world.workloads[&Db].pods[0].gate["message"].to_string();
+    assert!(message.contains("only a new Pod can get"), "{message}");
+
+    history
+        .expect(&[Change(Db, Evict(0))], &["10.3.0.100", "10.3.0.101"])
+        .await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_pool_that_shrinks_below_a_held_ip_keeps_hosting_it() {
     let mut history = start(&[Create(Db)], &[FIRST, SECOND]).await;
