@@ -297,3 +297,18 @@ fn a_mapping_counts_while_its_agent_restarts_and_the_site_loses_its_gateway() {
     }
     world.expect_within(8_000, "the gate opens", |world| world.is_gate_open(0));
 }
+
+/// Such a Node's reports are no heartbeats. The last one that was showed the IP as hosted.
+#[test]
+fn a_node_that_is_late_with_a_release_opens_no_gate_on_the_previous_pods_hosting() {
+    for stall in (4_000..12_000).step_by(1_000) {
+        let mut world = start_with_pod();
+        world.add_fault(HOST, NodeFault::StalledDataPlane, stall);
+        world.start_floating_pod(0, HOST);
+        assert!(world.pin_ip(0, NEXT));
+
+        world.run_for(stall);
+        assert!(!world.is_gate_open(0));
+        world.expect_within(15_000, "the gate opens", |world| world.is_gate_open(0));
+    }
+}
