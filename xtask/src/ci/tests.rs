@@ -112,28 +112,52 @@ fn each_job_has_a_name_for_its_cache_and_its_logs_and_few_have_a_cargo_cache() {
     );
 }
 
-#[test]
-fn the_main_run_has_a_system_test_for_each_invariant() {
-    let page = open_checkout()
-        .unwrap()
-        .read_file("ARCHITECTURE.md")
-        .unwrap();
+/// For each invariant in ARCHITECTURE.md, the tier and the filter of each of its tests.
+fn read_invariant_tests(sh: &Shell) -> Vec<Vec<(String, String)>> {
+    let page = sh.read_file("ARCHITECTURE.md").unwrap();
     let rows = page
         .lines()
         .skip_while(|line| !line.starts_with("| invariant |"))
-        .skip(2);
-    let rows: Vec<&str> = rows.take_while(|line| line.starts_with('|')).collect();
-    assert!(!rows.is_empty());
+        .skip(2)
+        .take_while(|line| line.starts_with('|'));
 
-    for row in rows {
-        let first = row.split('|').nth(3).unwrap().split(',').next().unwrap();
-        let (name, filter) = first.trim_matches([' ', '`']).split_once(' ').expect(row);
+    let parse_test = |test: &str| {
+        let (tier, filter) = test.trim_matches([' ', '`']).split_once(' ').expect(test);
+        (tier.to_owned(), filter.to_owned())
+    };
+    let invariants: Vec<Vec<_>> = rows
+        .map(|row| row.split('|').nth(3).unwrap())
+        .map(|tests| tests.split(',').map(parse_test).collect())
+        .collect();
+    assert!(!invariants.is_empty());
+    invariants
+}
+
+#[test]
+fn the_main_run_has_a_system_test_for_each_invariant() {
+    for tests in read_invariant_tests(&open_checkout().unwrap()) {
+        let (name, filter) = &tests[0];
         assert!(
             MAIN_TESTS
                 .iter()
-                .any(|(tier, filters)| tier.name == name && filters.contains(&filter)),
-            "{row}"
+                .any(|(tier, filters)| tier.name == name && filters.contains(&filter.as_str())),
+            "{name} {filter}"
         );
+    }
+}
+
+#[test]
+fn every_test_that_an_invariant_names_exists() {
+    let sh = open_checkout().unwrap();
+    for (tier, filter) in read_invariant_tests(&sh).concat() {
+        let (module, test) = filter.split_once("::").expect(&filter);
+        let sources = format!("tests/e2e/tests/{tier}/{module}*");
+        let definition = format!("fn {test}");
+        let search = cmd!(
+            sh,
+            "git grep --no-index --quiet -F {definition} -- {sources}"
+        );
+        assert!(search.quiet().run().is_ok(), "{tier} {filter}");
     }
 }
 
