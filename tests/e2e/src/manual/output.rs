@@ -74,6 +74,8 @@ fn classify(previous: &str, word: &str) -> Option<&'static str> {
 
     if word.strip_prefix("node").is_some_and(is_number) {
         Some(NODE)
+    } else if previous == "ok" && is_replica(word) {
+        Some(REPLICA)
     } else if matches!(previous, "revision" | "rev" | "index") && is_number(word) {
         Some("<revision>")
     } else if word.len() >= ID_LENGTH_MIN && word.bytes().all(|byte| byte.is_ascii_hexdigit()) {
