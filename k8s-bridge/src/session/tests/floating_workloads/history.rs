@@ -59,8 +59,11 @@ impl History {
             self.run_step(step).await?;
         }
 
-        // Their status asks for that, and the rollout may not replace them.
-        self.run(&self.plan_evictions_of_displaced_pods()).await?;
+        // Their status asks for this, and the rollout may not replace them.
+        for (app, number) in self.oracle.list_displaced_pods(&self.world) {
+            self.run(&[Step::Change(app, Change::Evict(number))])
+                .await?;
+        }
 
         self.log
             .push("        All workloads roll out a working template in Lan.".to_owned());
@@ -77,18 +80,6 @@ impl History {
         }
         self.settle().await?;
         check_all_pods_work(&self.world)
-    }
-
-    fn plan_evictions_of_displaced_pods(&self) -> Vec<Step> {
-        let mut evictions = Vec::new();
-        for workload in self.world.workloads.values() {
-            for (number, pod) in workload.pods.iter().enumerate() {
-                if self.oracle.is_displaced(&self.world, workload, pod) {
-                    evictions.push(Step::Change(workload.app, Change::Evict(number)));
-                }
-            }
-        }
-        evictions
     }
 
     async fn run_step(&mut self, step: Step) -> Result<(), Fault> {

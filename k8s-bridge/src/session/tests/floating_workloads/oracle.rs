@@ -52,8 +52,6 @@ pub struct Oracle {
     pods: BTreeMap<String, Seen>,
     /// The IPs that the next Pod of a slot must get.
     heritage: BTreeMap<(App, usize), Vec<IpAddr>>,
-    /// The slot whose Pod had each IP last.
-    last_holders: BTreeMap<IpAddr, (App, usize)>,
     /// The steps since the last rest.
     recent: Vec<Step>,
     /// The UIDs of the Pods that have lived under cluster version 5.
@@ -103,8 +101,6 @@ impl Oracle {
         for (workload, pod) in world.list_pods() {
             let seen = self.pods.entry(pod.uid.clone()).or_default();
             let hosted = world.gateway.list_hosted(pod);
-            self.last_holders
-                .extend(pod.ips.iter().map(|ip| (*ip, (workload.app, pod.slot))));
             seen.may_lose_ips |= may_lose_ips(world, workload, pod);
             seen.may_lose_ips |=
                 self.is_importing && !seen.ips.values().all(|ip| may_import(world, pod, *ip));
@@ -159,15 +155,18 @@ impl Oracle {
         check_owners(world)?;
 
         for (workload, pod) in world.list_pods() {
+            let seen = self.pods.entry(pod.uid.clone()).or_default();
             check_hosting(world, pod)?;
             check_gate(world, pod)?;
-            let can_have_its_ips = self.list_lost_ips(pod).all(|ip| can_regain(world, pod, ip))
-                && !self.is_displaced(world, workload, pod);
-            if can_have_its_ips {
+            if seen
+                .ips
+                .values()
+                .all(|ip| pod.ips.contains(ip) || can_regain(world, pod, *ip))
+                && !is_displaced(workload, pod, seen)
+            {
                 check_pod_is_served(world, workload, pod)?;
             }
 
-            let seen = self.pods.entry(pod.uid.clone()).or_default();
             seen.undisturbed = world.gateway.list_hosted(pod);
             seen.may_lose_ips = false;
             seen.is_forgotten = false;
@@ -193,26 +192,18 @@ impl Oracle {
         Ok(())
     }
 
-    /// Whether a Pod has lost an IP, and another slot's Pod has got it since. A StatefulSet keeps
-    /// that for an ordinal which is between two Pods. Only a new Pod can get another IP.
-    pub fn is_displaced(&self, world: &World, workload: &Workload, pod: &Pod) -> bool {
-        self.list_lost_ips(pod).any(|ip| {
-            let Some(&(app, slot)) = self.last_holders.get(&ip) else {
-                return false;
-            };
-            let holder = &world.workloads[&app];
-            let is_held = holder.count_pods(|other| other.ips.contains(&ip)) > 0;
-            let is_between_pods = app.is_stateful_set()
-                && slot < holder.replicas
-                && holder.count_pods(|other| other.slot == slot) == 0;
-            (app, slot) != (workload.app, pod.slot) && (is_held || is_between_pods)
-        })
-    }
-
-    fn list_lost_ips(&self, pod: &Pod) -> impl Iterator<Item = IpAddr> {
-        let seen = self.pods.get(&pod.uid).into_iter();
-        seen.flat_map(|seen| seen.ips.values().copied())
-            .filter(|ip| !pod.ips.contains(ip))
+    /// The Pods that only their deletion can help, by their workloads and numbers.
+    pub fn list_displaced_pods(&self, world: &World) -> Vec<(App, usize)> {
+        let mut displaced = Vec::new();
+        for workload in world.workloads.values() {
+            for (number, pod) in workload.pods.iter().enumerate() {
+                let seen = self.pods.get(&pod.uid);
+                if seen.is_some_and(|seen| is_displaced(workload, pod, seen)) {
+                    displaced.push((workload.app, number));
+                }
+            }
+        }
+        displaced
     }
 
     fn check_heritage(&mut self, world: &World, workload: &Workload) -> Result<(), Fault> {
@@ -599,6 +590,17 @@ fn can_regain(world: &World, pod: &Pod, ip: IpAddr) -> bool {
         .pools
         .contains(&world.pool(Subnet::of(ip)).name);
     is_named && can_host(world, pod, ip) && !is_taken
+}
+
+/// Whether a Pod has lost an IP that a template fixes for another ordinal. That ordinal gets it,
+/// with or without a Pod.
+fn is_displaced(set: &Workload, pod: &Pod, seen: &Seen) -> bool {
+    let is_lost = |ip: &IpAddr| seen.ips.values().any(|had| had == ip) && !pod.ips.contains(ip);
+    let mut fixed = set
+        .revisions
+        .iter()
+        .flat_map(|template| template.fixed.iter().enumerate());
+    set.app.is_stateful_set() && fixed.any(|(ordinal, ip)| ordinal != pod.slot && is_lost(ip))
 }
 
 /// Whether a Pod is of a template that fixes an IP which another revision fixes for another ordinal.
