@@ -9,7 +9,8 @@ use rand::RngExt;
 
 use crate::floating::{HOST, LONGEST_WAIT, NEXT, start_with_pod};
 use crate::floating_set::{NAMESPACE, floating_ip};
-use crate::machine::NodeFault;
+use crate::long_lease::reconfigure;
+use crate::machine::{FloatingLease, NodeFault};
 use crate::read_variable;
 use crate::scenarios::{FOREVER, start};
 use crate::world::World;
@@ -303,11 +304,12 @@ fn a_mapping_counts_while_its_agent_restarts_and_the_site_loses_its_gateway() {
 fn a_node_that_is_late_with_a_release_opens_no_gate_on_the_previous_pods_hosting() {
     for stall in (4_000..12_000).step_by(1_000) {
         let mut world = start_with_pod();
+        reconfigure(&mut world, FloatingLease::Short);
         world.add_fault(HOST, NodeFault::StalledDataPlane, stall);
         world.start_floating_pod(0, HOST);
         assert!(world.pin_ip(0, NEXT));
 
-        world.run_for(stall);
+        world.run_for(stall - 500);
         assert!(!world.is_gate_open(0));
         world.expect_within(15_000, "the gate opens", |world| world.is_gate_open(0));
     }

@@ -28,7 +28,7 @@ pub fn stop(world: &mut World) {
     world.expect_within(3_000, "the exit", |world| !world.machines[HOST].has_agent());
 }
 
-fn reconfigure(world: &mut World, lease: FloatingLease) {
+pub fn reconfigure(world: &mut World, lease: FloatingLease) {
     world.machines[HOST].floating_lease = lease;
     world.machines[HOST].terminate_agent(true, &mut world.network);
     expect_hosted_for(world, 8_000);
