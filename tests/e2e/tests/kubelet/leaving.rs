@@ -5,12 +5,14 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use holdfast_api::gateway::LONG_RESTART_LEASE;
 use holdfast_e2e::case;
 use holdfast_e2e::cluster::nodes::Cluster;
 use holdfast_e2e::cluster::replicas::chart;
 use holdfast_e2e::cluster::traffic::{Traffic, bind_in_pod};
 use holdfast_e2e::cluster::workloads::pod;
 use holdfast_e2e::lan::{Case, Fixture};
+use holdfast_test_support::eventually_within;
 
 use crate::deployment::NETWORK;
 use crate::wait::eventually;
@@ -175,19 +177,29 @@ async fn only_the_removal_of_a_feature_cleans_it_up(Controller(cluster): &Contro
     assert!(selected.iter().all(|ip| reaches_outside(cluster, *ip)));
 
     let selected = start_agents(cluster, "--set agent.egressAfterRemoval=drop").await;
+    let unselected = start_new_pod(cluster, "before-dropped").await;
+    eventually("its agent lets the Pod pass", async || {
+        reaches_outside(cluster, unselected).then_some(())
+    })
+    .await;
+
     helm(cluster, "uninstall holdfast --wait");
     wait_until_agents_are_gone(cluster).await;
     assert_eq!(count_leftovers(cluster), (0, 3));
-    assert!(reaches_outside(
-        cluster,
-        start_new_pod(cluster, "beside-dropped").await
-    ));
-    for ip in selected {
-        eventually("its traffic is dropped once the lease ends", async || {
-            (!reaches_outside(cluster, ip)).then_some(())
-        })
-        .await;
-    }
+
+    // No agent can tell whether an Egress selects a new Pod, so it waits for as long as in an outage.
+    let new = start_new_pod(cluster, "beside-dropped").await;
+    assert!(!reaches_outside(cluster, new));
+    assert!(reaches_outside(cluster, unselected));
+    eventually_within(
+        LONG_RESTART_LEASE + Duration::from_secs(10),
+        Duration::from_secs(5),
+        "the new Pod passes",
+        async || reaches_outside(cluster, new).then_some(()),
+    )
+    .await;
+
+    assert!(selected.iter().all(|ip| !reaches_outside(cluster, *ip)));
 }
 
 /// Failure mode: "Holdfast is uninstalled".
