@@ -1,7 +1,7 @@
 //! The API server's JWKS: the public keys that verify ServiceAccount tokens.
 //!
 //! Signatures are verified with ring, which TLS already uses. The jsonwebtoken 12 crate supports
-//! only other cryptography libraries, and would add a second one to the binary for these two calls.
+//! only other cryptography libraries, and would add a second one to the binary for these calls.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -14,7 +14,8 @@ use http::Request;
 use kube::Client;
 use ring::error::Unspecified;
 use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents, UnparsedPublicKey,
+    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, RSA_PKCS1_2048_8192_SHA256,
+    RsaPublicKeyComponents, UnparsedPublicKey,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -38,11 +39,14 @@ pub enum Key {
     Rsa { kid: String, n: String, e: String },
     /// A point on the curve P-256.
     #[serde(rename = "ES256")]
-    Ecdsa { kid: String, x: String, y: String },
+    P256 { kid: String, x: String, y: String },
+    /// A point on the curve P-384.
+    #[serde(rename = "ES384")]
+    P384 { kid: String, x: String, y: String },
 }
 
 impl KeySet {
-    /// Fetches the keys from the API server. Keys of other algorithms are skipped.
+    /// Fetches the keys from the API server. Keys for ES512 are skipped, because ring lacks P-521.
     pub async fn fetch(client: &Client) -> Result<KeySet, FailedRequest> {
         #[derive(Deserialize)]
         struct Discovery {
@@ -82,6 +86,11 @@ impl KeySet {
         File::open(path.with_file_name("."))?.sync_all()
     }
 
+    /// Whether it can verify no token.
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
     /// The key of this issuer with this id.
     pub fn key(&self, issuer: &str, id: &str) -> Option<&Key> {
         self.keys
@@ -93,7 +102,7 @@ impl KeySet {
 impl Key {
     fn id(&self) -> &str {
         match self {
-            Key::Rsa { kid, .. } | Key::Ecdsa { kid, .. } => kid,
+            Key::Rsa { kid, .. } | Key::P256 { kid, .. } | Key::P384 { kid, .. } => kid,
         }
     }
 
@@ -108,13 +117,20 @@ impl Key {
                 };
                 key.verify(&RSA_PKCS1_2048_8192_SHA256, signed.as_bytes(), &signature)
             }
-            Key::Ecdsa { x, y, .. } => {
-                let point = [vec![UNCOMPRESSED], decode_base64(x)?, decode_base64(y)?].concat();
-                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point)
+            Key::P256 { x, y, .. } => {
+                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, decode_point(x, y)?)
+                    .verify(signed.as_bytes(), &signature)
+            }
+            Key::P384 { x, y, .. } => {
+                UnparsedPublicKey::new(&ECDSA_P384_SHA384_FIXED, decode_point(x, y)?)
                     .verify(signed.as_bytes(), &signature)
             }
         }
     }
+}
+
+fn decode_point(x: &str, y: &str) -> Result<Vec<u8>, Unspecified> {
+    Ok([vec![UNCOMPRESSED], decode_base64(x)?, decode_base64(y)?].concat())
 }
 
 fn decode_base64(text: &str) -> Result<Vec<u8>, Unspecified> {
@@ -135,6 +151,10 @@ async fn get_json<T: DeserializeOwned>(
 
 #[cfg(test)]
 mod tests {
+    use ring::rand::SystemRandom;
+    use ring::signature::{
+        ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, KeyPair,
+    };
     use serde_json::json;
 
     use super::*;
@@ -159,5 +179,28 @@ mod tests {
         assert_eq!(key.verify("signed", SIGNATURE), Ok(()));
         assert_eq!(key.verify("forged", SIGNATURE), Err(Unspecified));
         assert_eq!(key.verify("signed", ""), Err(Unspecified));
+    }
+
+    #[test]
+    fn a_signature_on_either_curve_verifies_only_its_own_text() {
+        let random = SystemRandom::new();
+        let encode = |bytes: &[u8]| BASE64_URL_SAFE_NO_PAD.encode(bytes);
+
+        for (name, algorithm) in [
+            ("ES256", &ECDSA_P256_SHA256_FIXED_SIGNING),
+            ("ES384", &ECDSA_P384_SHA384_FIXED_SIGNING),
+        ] {
+            let private = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("a key");
+            let pair =
+                EcdsaKeyPair::from_pkcs8(algorithm, private.as_ref(), &random).expect("a key");
+            let signature = encode(pair.sign(&random, b"signed").expect("signs").as_ref());
+
+            let point = &pair.public_key().as_ref()[1..];
+            let (x, y) = point.split_at(point.len() / 2);
+            let key = json!({"kty": "EC", "kid": "a", "alg": name, "x": encode(x), "y": encode(y)});
+            let key: Key = serde_json::from_value(key).expect(name);
+            assert_eq!(key.verify("signed", &signature), Ok(()));
+            assert_eq!(key.verify("forged", &signature), Err(Unspecified));
+        }
     }
 }

@@ -175,6 +175,11 @@ impl NodeTokens {
     fn set_trusted_keys(&self, keys: &KeySet) {
         let mut trusted = self.trusted.lock();
         if trusted.keys != *keys {
+            if keys.is_empty() {
+                warn!(
+                    "no ServiceAccount signing key is for RS256, ES256 or ES384, so agents are accepted only while the API server answers"
+                );
+            }
             *trusted = Arc::new(Trusted {
                 keys: keys.clone(),
                 verified: Mutex::default(),
