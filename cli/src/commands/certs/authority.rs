@@ -6,7 +6,7 @@
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+    KeyUsagePurpose,
 };
 use time::{Duration, OffsetDateTime};
 
@@ -43,12 +43,6 @@ fn rcgen_error(what: &str) -> impl Fn(rcgen::Error) -> Failure {
     move |error| Failure::Usage(format!("{what}: {error}"))
 }
 
-/// rcgen's default is P-384, whose handshakes take several times as long. After a failover, a new
-/// leader makes one with every agent.
-fn generate_key() -> Result<KeyPair, rcgen::Error> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
-}
-
 impl PemKeyPair {
     fn parse_certificate(&self) -> Result<CertificateInfo, Failure> {
         let read = CertificateInfo::from_pem(&self.certificate);
@@ -56,7 +50,7 @@ impl PemKeyPair {
     }
 
     fn generate_ca(now: OffsetDateTime) -> Result<PemKeyPair, Failure> {
-        let key = generate_key().map_err(rcgen_error("generating the CA key"))?;
+        let key = KeyPair::generate().map_err(rcgen_error("generating the CA key"))?;
         let mut params = CertificateParams::default();
         params.not_before = now - CLOCK_SKEW;
         params.not_after = now + CA_LIFETIME;
@@ -251,7 +245,7 @@ fn issue_certificate(
     }
     let issuer_key = KeyPair::from_pem(&authority.key).map_err(failed)?;
     let issuer = Issuer::from_ca_cert_pem(&authority.certificate, issuer_key).map_err(failed)?;
-    let key = generate_key().map_err(failed)?;
+    let key = KeyPair::generate().map_err(failed)?;
     let certificate = params.signed_by(&key, &issuer).map_err(failed)?;
     Ok(Files::from([
         (CERTIFICATE.to_owned(), certificate.pem()),
@@ -277,13 +271,6 @@ mod tests {
         authority
             .renew_if_needed(&wanted(), existing, now)
             .expect("can be issued")
-    }
-
-    #[test]
-    fn new_keys_are_on_the_fast_curve() {
-        let authority = PemKeyPair::generate_ca(OffsetDateTime::now_utc()).expect("a CA");
-        let key = KeyPair::from_pem(&authority.key).expect("a key");
-        assert_eq!(key.algorithm(), &PKCS_ECDSA_P256_SHA256);
     }
 
     /// Failure mode: "Certificates near their expiry".
