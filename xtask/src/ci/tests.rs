@@ -150,8 +150,9 @@ fn the_main_run_has_a_system_test_for_each_invariant() {
 fn every_test_that_an_invariant_names_exists() {
     let sh = open_checkout().unwrap();
     for (tier, filter) in read_invariant_tests(&sh).concat() {
-        let (module, test) = filter.split_once("::").expect(&filter);
-        let sources = format!("tests/e2e/tests/{tier}/{module}*");
+        // The first part of a name may be a suite, whose cases are in several modules.
+        let (_, test) = filter.split_once("::").expect(&filter);
+        let sources = format!("tests/e2e/tests/{tier}");
         let definition = format!("fn {test}");
         let search = cmd!(
             sh,
