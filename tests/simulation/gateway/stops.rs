@@ -1,5 +1,7 @@
 //! Agents that get SIGTERM, in an upgrade or in their Node's shutdown.
 
+use std::time::Duration;
+
 use crate::api::egress_ip;
 use crate::controller::ControllerFault;
 use crate::floating::{HOST, start_with_pod};
@@ -7,7 +9,7 @@ use crate::floating_set::floating_ip;
 use crate::long_lease::{expect_hosted_for, expect_move, is_hosted};
 use crate::machine::{NodeFault, StopCause};
 use crate::moves::{HOLDER, NEXT, start_with_flows};
-use crate::scenarios::FOREVER;
+use crate::scenarios::{FOREVER, start};
 use crate::world::World;
 
 impl World {
@@ -39,6 +41,23 @@ fn an_upgrade_with_the_leader_interrupts_nothing_however_long_its_successor_list
             world.run_for(millis + 15_000);
             assert_eq!(world.find_host(0), Some(HOST));
         }
+    }
+}
+
+/// With three Nodes, the agent is a witness. It has waited since before the election.
+#[test]
+fn an_upgrade_interrupts_nothing_if_the_election_takes_most_of_the_agents_time() {
+    for election in (0..=2_500).step_by(500) {
+        let mut world = start(3);
+        world.checker.kept_ip = Some((egress_ip(0), 2));
+
+        world.add_fault(2, NodeFault::Down, 12_000);
+        world.machines[2].terminate_agent(true, &mut world.network);
+        let elected = world.network.now + Duration::from_millis(election);
+        world.controller.depose_leader(elected, &mut world.network);
+
+        world.run_for(20_000);
+        assert_eq!(world.find_host(0), Some(2));
     }
 }
 
