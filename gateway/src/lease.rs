@@ -161,6 +161,8 @@ struct Stream {
     stopping_since: Option<Instant>,
     /// Whether the agent has asked to stop, even if its session does not show that yet.
     will_stop: bool,
+    /// Whether it was stopping before this stream, so that an unknown part of its time is used up.
+    is_stop_inherited: bool,
     /// Whether the last order has acknowledged the stop, without a restart lease.
     may_stop_without_restart_lease: bool,
     /// Whether the next order must request a heartbeat.

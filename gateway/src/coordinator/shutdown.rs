@@ -29,8 +29,13 @@ impl Coordinator {
         is_pod_running: impl Fn(&str) -> bool,
         now: Instant,
     ) -> Option<StopPlan> {
-        // An agent that asks for no restart lease at all is being uninstalled.
         let wants_move = report.last_lease_ms? == 0;
+        let agent = self.sessions.agents.get_mut(node)?;
+        if report.obeyed == 0 {
+            agent.inherit_stop();
+        }
+
+        // An agent that asks for no restart lease at all is being uninstalled.
         if wants_move {
             if extension.floating_restart_lease_ms == 0 {
                 return Some(StopPlan::Release);
@@ -38,7 +43,6 @@ impl Coordinator {
             report.last_lease_ms = Some(extension.floating_restart_lease_ms);
         }
 
-        let agent = self.sessions.agents.get_mut(node)?;
         let stream = self.streams.get_mut(node)?;
         let uid = stream.pod_uid.clone().unwrap_or_default();
 

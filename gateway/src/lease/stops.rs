@@ -43,6 +43,13 @@ impl Agent {
         }
     }
 
+    /// Records that the stream's first report is already that of a stopping agent.
+    pub fn inherit_stop(&mut self) {
+        if let Some(stream) = &mut self.stream {
+            stream.is_stop_inherited = true;
+        }
+    }
+
     /// Whether its floating IPs stay although its session is withdrawn, which moves its egress IPs.
     pub fn keeps_floating_ips(&self) -> bool {
         let is_planned = matches!(
@@ -116,16 +123,18 @@ impl Agent {
 
     /// Whether the Node has only the IPs that are to stay, and the ledger has their lease.
     pub(super) fn may_stop(&self, is_witness: bool, now: Instant) -> bool {
-        let since = self
-            .stream
-            .as_ref()
-            .and_then(|stream| stream.stopping_since);
-        let (Some(since), Some(wanted), Some(held)) = (since, &self.desired, &self.may_hold) else {
+        let (Some(stream), Some(wanted), Some(held)) =
+            (&self.stream, &self.desired, &self.may_hold)
+        else {
+            return false;
+        };
+        let Some(since) = stream.stopping_since else {
             return false;
         };
 
         // A witness waits for a set without it, so that no later leader depends on a stopped agent.
-        if is_witness && now < since + WITNESS_HANDOVER_TIMEOUT {
+        // After an election, that wait could cost it the ack, and so its restart lease.
+        if is_witness && !stream.is_stop_inherited && now < since + WITNESS_HANDOVER_TIMEOUT {
             return false;
         }
 
