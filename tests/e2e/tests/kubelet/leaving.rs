@@ -191,6 +191,13 @@ async fn only_the_removal_of_a_feature_cleans_it_up(Controller(cluster): &Contro
     let new = start_new_pod(cluster, "beside-dropped").await;
     assert!(!reaches_outside(cluster, new));
     assert!(reaches_outside(cluster, unselected));
+    for ip in &selected {
+        eventually("its traffic is dropped once the lease ends", async || {
+            (!reaches_outside(cluster, *ip)).then_some(())
+        })
+        .await;
+    }
+
     eventually_within(
         LONG_RESTART_LEASE + Duration::from_secs(10),
         Duration::from_secs(5),
