@@ -51,7 +51,7 @@ fn an_upgrade_interrupts_nothing_if_the_election_takes_most_of_the_agents_time()
         let mut world = start(3);
         world.checker.kept_ip = Some((egress_ip(0), 2));
 
-        world.add_fault(2, NodeFault::Down, 12_000);
+        world.add_fault(2, NodeFault::Down, 8_000);
         world.machines[2].terminate_agent(true, &mut world.network);
         let elected = world.network.now + Duration::from_millis(election);
         world.controller.depose_leader(elected, &mut world.network);
