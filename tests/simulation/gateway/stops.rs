@@ -47,7 +47,7 @@ fn an_upgrade_with_the_leader_interrupts_nothing_however_long_its_successor_list
 /// With three Nodes, the agent is a witness. It has waited since before the election.
 #[test]
 fn an_upgrade_interrupts_nothing_if_the_election_takes_most_of_the_agents_time() {
-    for election in (0..=2_500).step_by(500) {
+    for election in (0..=3_000).step_by(500) {
         let mut world = start(3);
         world.checker.kept_ip = Some((egress_ip(0), 2));
 
@@ -55,6 +55,11 @@ fn an_upgrade_interrupts_nothing_if_the_election_takes_most_of_the_agents_time()
         world.machines[2].terminate_agent(true, &mut world.network);
         let elected = world.network.now + Duration::from_millis(election);
         world.controller.depose_leader(elected, &mut world.network);
+
+        // The other witnesses are slow to find the new leader, so their set cannot be retired.
+        for node in 0..2 {
+            world.add_fault(node, NodeFault::CutToLeader, election + 2_500);
+        }
 
         world.run_for(20_000);
         assert_eq!(world.find_host(0), Some(2));
