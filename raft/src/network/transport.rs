@@ -38,8 +38,9 @@ use crate::types::{Entry, Member, NodeId, Raft, Snapshot, SnapshotFile, TypeConf
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The bytes of a snapshot in one message.
 const SNAPSHOT_PART_BYTES: usize = 256 << 10;
-/// An append with this many bytes of entries uses the bulk connection.
-const BULK_BYTES: usize = 64 << 10;
+/// An append with this many bytes of entries uses the bulk connection. A smaller one delays the
+/// heartbeats behind it, by 0.2 s on a link of 20 kB/s.
+const BULK_BYTES: usize = 4 << 10;
 /// How long a new commit index waits to be piggybacked on later entries.
 const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
