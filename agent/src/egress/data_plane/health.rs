@@ -94,7 +94,14 @@ impl DataPlane {
 
         let links = &plan.network.links;
         let tagged = links.values().filter(|link| Tag::from_link(link).is_some());
+
+        // The link of a Pod that the kernel can tell only by its IP has no tag.
+        let by_ip = plan.orders.pods.by_ip.iter();
+        let shared = by_ip
+            .filter(|(_, pod)| pod.interface.is_none())
+            .filter_map(|(address, _)| links.get(&plan.network.route_to(*address)?.link));
         let of_pods: Vec<&str> = tagged
+            .chain(shared)
             .flat_map(|link| {
                 [
                     Some(link),
