@@ -18,7 +18,7 @@ use holdfast_e2e::lab::host::Host::{Outside, Pod, Router};
 use holdfast_e2e::lab::host::{MAIN, V4, ip};
 use holdfast_e2e::lab::objects::{POOLS, applied_to};
 use holdfast_e2e::lab::route::Route;
-use holdfast_e2e::lab::wait::until;
+use holdfast_e2e::lab::wait::{until, until_within};
 use holdfast_e2e::lan::{self, Case, Suite};
 use serde_json::json;
 
@@ -55,9 +55,10 @@ fn expect_source_of_guest_pod(guest: &mut Guest, source: Option<IpAddr>) {
         guest.shell("nsenter --net=/run/netns/pod6a bash -c 'echo > /dev/udp/203.0.113.1/7'");
         server.recv_from(&mut [0]).ok().map(|(_, seen)| seen.ip())
     };
-    until(&format!("pod6a sends from {source:?}"), send, |seen| {
-        *seen == source
-    });
+
+    // An agent's first pass loads the modules, which can take more than 30 s under emulation.
+    let what = format!("pod6a sends from {source:?}");
+    until_within(Duration::from_mins(2), &what, send, |seen| *seen == source);
 }
 
 fn a_missing_module_is_reported_and_loaded_once_it_is_there(guest: &mut Guest) {
