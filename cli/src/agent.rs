@@ -221,9 +221,10 @@ struct GatewayArgs {
     )]
     #[arg(value_parser = ["pass", "drop"], requires = "egress_gateway")]
     unknown_pods: String,
-    /// Policy for this Node's egress IPs while there is no leader. witnesses: keep them as long as
-    /// the witnesses vouch for the lease; drop: release them; keep: keep them, although two Nodes
-    /// may then use one IP, so choose it only where no IP moves by itself
+    /// Policy for this Node's egress IPs and floating IPs while there is no leader. witnesses: keep
+    /// them as long as the witnesses vouch for the lease; drop: release them; keep: keep them,
+    /// although two Nodes may then use one IP, so choose it only where no IP moves by itself, and
+    /// not with egress IPs from a pool
     #[arg(
         long,
         env = "HOLDFAST_LEASE_WITHOUT_QUORUM",

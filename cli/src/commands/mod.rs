@@ -126,7 +126,7 @@ pub enum Verb {
     /// fields are known, even unused ones.
     ///
     /// These only cause a warning: a misspelt, invalid or misplaced annotation; a CIDR with host
-    /// bits set (its network is used); and two Egresses with the same static IP (both are
+    /// bits set (its network is used); and two Egresses with the same static egress IP (both are
     /// applied).
     #[command(after_help = "\
 Examples:

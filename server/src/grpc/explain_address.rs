@@ -88,7 +88,10 @@ pub fn explain_address(ledger: &Ledger, address: IpAddr) -> v1::Explanation {
             .iter()
             .any(|item| item.pool.is_none() && item.asked == Some(address))
     }) {
-        explanation.text = format!("{}; Egress {name} uses it as a static IP", explanation.text);
+        explanation.text = format!(
+            "{}; Egress {name} uses it as a static egress IP",
+            explanation.text
+        );
     }
     explanation
 }

@@ -717,8 +717,8 @@
       for: 5m
       summary: "{{ $value }} egress IP(s) are blocked and need an operator."
       remedy: >-
-        Read the Egress's IPAssigned condition. Look for an IP conflict, a misconfigured static IP or a missing
-        interface.
+        Read the Egress's IPAssigned condition. Look for an IP conflict, a misconfigured static egress IP or a
+        missing interface.
       shown_by:
         holdfast_gateway_addresses{state="blocked"}: [0, 1]
         holdfast_gateway_addresses{state="realised"}: [3, 2]

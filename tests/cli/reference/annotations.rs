@@ -231,7 +231,7 @@ pub const ALL: [Annotation; 34] = [
         name: annotations::STATIC_NODE,
         examples: &["n0"],
         objects: "Egress without an ExternalIPPool",
-        text: "With the [egress gateway](../egress-gateway.md), the only Node that may host the static IP.",
+        text: "With the [egress gateway](../egress-gateway.md), the only Node that may host the static egress IP.",
         default: "any Node that has the IP",
         fallback: "no Node",
     },

@@ -327,7 +327,7 @@ async fn an_unallocatable_address_is_explained() {
         &[
             (
                 "192.0.2.200",
-                "is in no pool; Egress own uses it as a static IP",
+                "is in no pool; Egress own uses it as a static egress IP",
             ),
             (
                 "10.0.0.25",

@@ -288,7 +288,7 @@ spec:
             severity: critical
           annotations:
             summary: "{{ $value }} egress IP(s) are blocked and need an operator."
-            description: "Read the Egress's IPAssigned condition. Look for an IP conflict, a misconfigured static IP or a missing interface."
+            description: "Read the Egress's IPAssigned condition. Look for an IP conflict, a misconfigured static egress IP or a missing interface."
         - alert: HoldfastEgressTrafficLost
           expr: sum by (namespace) (holdfast_gateway_traffic_faults{reason=~"NoRules|Dropped|Misdirected"}) > 0
           for: 1m
