@@ -5,8 +5,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use aws_lc_rs::hmac;
 use prost::Message;
-use ring::hmac;
 
 use crate::v1;
 

@@ -1,8 +1,8 @@
 //! Shards the cluster's topology (Nodes, CIDRs and pools) into parts, so that only changed parts
 //! are sent to an agent.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use prost::Message;
-use ring::digest::{SHA256, digest};
 
 use crate::v1;
 

@@ -1,10 +1,10 @@
 //! Signs the agents' ServiceAccount tokens, as the API server does for a Pod on a Node.
 
 use anyhow::{Result, anyhow};
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
 
 use crate::objects::{node_name, node_uid};
@@ -33,11 +33,7 @@ impl Issuer {
     }
 
     pub fn of(pkcs8: Vec<u8>) -> Result<Issuer> {
-        let key = EcdsaKeyPair::from_pkcs8(
-            &ECDSA_P256_SHA256_FIXED_SIGNING,
-            &pkcs8,
-            &SystemRandom::new(),
-        );
+        let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &pkcs8);
         Ok(Issuer {
             key: key.map_err(|why| anyhow!("cannot read the key: {why}"))?,
             pkcs8,

@@ -9,11 +9,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use aws_lc_rs::hmac;
 use holdfast_api::gateway::derive_key;
 use holdfast_api::v1::peer_message::Kind;
 use holdfast_api::v1::{PeerMessage, WitnessConfig, WitnessSet};
 use prost::Message;
-use ring::hmac;
 use tracing::debug;
 
 use crate::files;

@@ -23,10 +23,6 @@ pub use identity::Identity;
 pub use replica_check::CertificateFault;
 
 /// The cryptography of all TLS connections.
-#[expect(
-    deprecated,
-    reason = "ring has no post-quantum key exchange, but builds much faster than aws-lc"
-)]
 pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }

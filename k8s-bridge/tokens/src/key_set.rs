@@ -1,22 +1,21 @@
 //! The API server's JWKS: the public keys that verify ServiceAccount tokens.
 //!
-//! Signatures are verified with ring, which TLS already uses. The jsonwebtoken 12 crate supports
-//! only other cryptography libraries, and would add a second one to the binary for these calls.
+//! Signatures are verified with aws-lc-rs, which TLS already uses.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use aws_lc_rs::error::Unspecified;
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, RSA_PKCS1_2048_8192_SHA256,
+    RsaPublicKeyComponents, UnparsedPublicKey,
+};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use holdfast_k8s_client::{FailedRequest, with_timeout};
 use http::Request;
 use kube::Client;
-use ring::error::Unspecified;
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, RSA_PKCS1_2048_8192_SHA256,
-    RsaPublicKeyComponents, UnparsedPublicKey,
-};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +45,7 @@ pub enum Key {
 }
 
 impl KeySet {
-    /// Fetches the keys from the API server. Keys for ES512 are skipped, because ring lacks P-521.
+    /// Fetches the keys from the API server. Keys for other algorithms, such as ES512, are skipped.
     pub async fn fetch(client: &Client) -> Result<KeySet, FailedRequest> {
         #[derive(Deserialize)]
         struct Discovery {
@@ -151,16 +150,15 @@ async fn get_json<T: DeserializeOwned>(
 
 #[cfg(test)]
 mod tests {
-    use ring::rand::SystemRandom;
-    use ring::signature::{
+    use aws_lc_rs::rand::SystemRandom;
+    use aws_lc_rs::signature::{
         ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, EcdsaKeyPair, KeyPair,
     };
     use serde_json::json;
 
     use super::*;
 
-    // ring cannot generate RSA keys. These are from `openssl genrsa` and
-    // `openssl dgst -sha256 -sign`.
+    // These are from `openssl genrsa` and `openssl dgst -sha256 -sign`.
     const MODULUS: &str = "\
         1JEj9_lUOJZ7c_HezptBJCeXyc67GAdYnb_vukjnH4W65pYhshPq6Zg1ToS9CR-Z-pUk5TJvDasIiCyU6rX00eT-0LpCvcnm-FLe\
         wjBPdNFJsOAJmndCFRTa-S3Wa0QkCcrdj9k__L_JKdZefsBUJCIxUt2xrs8enThqlsmn60IuFaSQlaI7Ivlw7-mVsyxMcmb0N993\
@@ -191,8 +189,7 @@ mod tests {
             ("ES384", &ECDSA_P384_SHA384_FIXED_SIGNING),
         ] {
             let private = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("a key");
-            let pair =
-                EcdsaKeyPair::from_pkcs8(algorithm, private.as_ref(), &random).expect("a key");
+            let pair = EcdsaKeyPair::from_pkcs8(algorithm, private.as_ref()).expect("a key");
             let signature = encode(pair.sign(&random, b"signed").expect("signs").as_ref());
 
             let point = &pair.public_key().as_ref()[1..];

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use holdfast_k8s_client::{FailedRequest, pause};
 use jiff::Timestamp;
 use kube::Client;
 use parking_lot::Mutex;
-use ring::digest::{SHA256, digest};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -192,12 +192,12 @@ impl NodeTokens {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use aws_lc_rs::rand::SystemRandom;
+    use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
     use base64::Engine;
     use base64::prelude::BASE64_URL_SAFE_NO_PAD;
     use http::{Request, Response};
     use kube::client::Body;
-    use ring::rand::SystemRandom;
-    use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
     use serde_json::{Value, json};
     use tempfile::TempDir;
 
@@ -222,8 +222,7 @@ mod tests {
             let private = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("a key");
             Signer {
                 id,
-                pair: EcdsaKeyPair::from_pkcs8(algorithm, private.as_ref(), &random)
-                    .expect("a key"),
+                pair: EcdsaKeyPair::from_pkcs8(algorithm, private.as_ref()).expect("a key"),
             }
         }
 

@@ -97,7 +97,7 @@ fn tls() -> ServerConfig {
     let builder = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
     let builder = builder
         .with_safe_default_protocol_versions()
-        .expect("ring has them")
+        .expect("the provider has them")
         .with_no_client_auth();
     builder
         .with_single_cert(vec![cert.der().clone()], key)
