@@ -25,7 +25,7 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpSocket;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{JoinSet, LocalSet};
 
 use crate::objects::{ATTACHMENTS_PER_NODE, PODS_PER_NODE, Shape, node_name, node_number};
@@ -33,8 +33,11 @@ use crate::tokens::Issuer;
 
 /// The variable that makes this program such a process. It has a [`Share`] in JSON.
 pub const SHARE: &str = "HOLDFAST_BENCH_SHARE";
-/// The time between the starts of two agents. Each has to decode the whole topology.
+/// The least time between the starts of two agents, so that the gateways come first.
 const ROLLOUT: Duration = Duration::from_millis(12);
+/// The most agents of one process that have started and wait for their routes. Each has to decode
+/// the whole topology, and too many would keep the others on that thread from meeting their timeouts.
+const STARTING_MAX: usize = 16;
 pub const GATEWAY_PROCESSES: u32 = 10;
 const ADDRESSES_PER_NODE: usize = (PODS_PER_NODE + ATTACHMENTS_PER_NODE) as usize;
 /// The first so many gateways get their probes as datagrams. Those of all would take more than one
@@ -277,6 +280,7 @@ async fn serve(share: &Share, directory: &Path) -> Result<()> {
     let issuer = Issuer::of(share.key.clone())?;
     let mut handles = BTreeMap::new();
     let mut agents = JoinSet::new();
+    let starts = Arc::new(Semaphore::new(STARTING_MAX));
     for node in (0..share.nodes).filter(|node| share.process_of(*node) == share.number) {
         let run_dir = directory.join(node_name(node));
         std::fs::create_dir(&run_dir)?;
@@ -323,7 +327,8 @@ async fn serve(share: &Share, directory: &Path) -> Result<()> {
             .cni_adds(node),
             observed: handle.observed.clone(),
         };
-        agents.spawn_local(run_while_powered(node, machine, handle.power.subscribe()));
+        let power = handle.power.subscribe();
+        agents.spawn_local(run_while_powered(node, machine, starts.clone(), power));
         handles.insert(node, handle);
     }
 
@@ -395,9 +400,19 @@ fn answer(
 async fn run_while_powered(
     node: u32,
     machine: Machine,
+    starts: Arc<Semaphore>,
     mut power: watch::Receiver<bool>,
 ) -> Result<()> {
     tokio::time::sleep(ROLLOUT * node).await;
+    let turn = starts.acquire_owned().await?;
+    let observed = machine.observed.clone();
+    tokio::task::spawn_local(async move {
+        while observed.borrow().listed.is_none() {
+            tokio::time::sleep(ROLLOUT).await;
+        }
+        drop(turn);
+    });
+
     let mut agent = simulated::run_simulated_agent(machine);
     loop {
         let is_on = *power.borrow_and_update();
