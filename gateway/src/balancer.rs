@@ -129,7 +129,8 @@ impl Balancer {
         // A Pod may return with another IP, or with another Egress.
         let certified = self.certificates.find_certified(source, &name);
         let mut halved = None;
-        if !blocks.claim_block(pod, previous_block) && !blocks.claim_block(pod, certified) {
+        let has_kept_block = blocks.claim_block(pod, previous_block);
+        if !has_kept_block && !blocks.claim_block(pod, certified) {
             halved = blocks.allocate_block(pod, |block| self.certificates.is_clean(source, block));
         }
 
@@ -138,8 +139,15 @@ impl Balancer {
             self.certificates
                 .halve_block(source, other, find_block(other));
         }
+
+        // A Pod has no name while it is known only from its Node's route. The previous leader has
+        // logged that block, and this one does when it has listed the Pod.
+        let is_news = name.name.is_some() || !has_kept_block;
         self.certificates
             .add_pod(source, pod, name, find_block(pod));
+        if is_news {
+            self.certificates.log_block(source, pod);
+        }
         halved
     }
 

@@ -310,7 +310,12 @@ impl Certificates {
     pub fn add_pod(&mut self, address: IpAddr, pod_ip: IpAddr, pod: PodName, block: u32) {
         let (ip, serial) = self.begin_change(address);
         ip.certificates.add_member(pod_ip, pod, block, serial);
-        ip.log_block(address, pod_ip);
+    }
+
+    pub fn log_block(&self, address: IpAddr, pod_ip: IpAddr) {
+        if let Some(ip) = self.ips.get(&address) {
+            ip.log_block(address, pod_ip);
+        }
     }
 
     pub fn halve_block(&mut self, address: IpAddr, pod_ip: IpAddr, half: u32) {

@@ -1,6 +1,7 @@
 //! Tests of the choice of addresses, and of what each Node is sent.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use holdfast_test_size::choose_size;
 use rand::rngs::StdRng;
@@ -138,6 +139,36 @@ fn a_new_leader_routes_by_the_reports_of_agents_and_pods_keep_their_ports() {
     assert_eq!(blocks(order(&mut routes, "b")), (false, vec![8]));
     routes.set_all_pods([1, 2].map(|number| (pod_ip(number), pod("a", Some("e"), None))));
     assert_eq!(blocks(order(&mut routes, "b")), (true, vec![18, 8]));
+}
+
+#[test]
+fn a_new_leader_logs_the_block_of_an_adopted_pod_once_and_by_name() {
+    let (log, writer) = std::io::pipe().expect("a pipe");
+    let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(writer));
+    // With only one subscriber, another test's thread could disable the line for all.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+
+    tracing::subscriber::with_default(subscriber.finish(), || {
+        let mut before = Routes::default();
+        before.set_exits(&"e".into(), vec![exit(1, "b")]);
+        let named = PodAddress {
+            name: Some(("shop".into(), "web".into())),
+            ..pod("a", Some("e"), None)
+        };
+        before.set_all_pods([(pod_ip(1), named.clone())]);
+        let sent = order(&mut before, "a").routes;
+
+        let mut routes = Routes::default();
+        routes.set_exits(&"e".into(), vec![exit(1, "b")]);
+        routes.adopt_routes(&"a".into(), sent);
+        routes.assign_sources();
+        routes.set_all_pods([(pod_ip(1), named)]);
+        routes.assign_sources();
+    });
+
+    let log = std::io::read_to_string(log).expect("text");
+    let names: Vec<bool> = log.lines().map(|it| it.contains("shop/web")).collect();
+    assert_eq!(names, [true, true], "one line from each leader:\n{log}");
 }
 
 #[test]
