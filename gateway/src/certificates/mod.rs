@@ -51,7 +51,7 @@ struct Ip {
     node: Option<Name>,
     is_hosted: bool,
     keeps_ports: bool,
-    /// Since when it has had no Node.
+    /// When it lost its Node. `None` while it has one.
     idle_since: Option<Instant>,
     /// The last audit of its present host.
     audit: Option<PortAudit>,
