@@ -129,6 +129,7 @@ pub fn main() -> ExitCode {
         .unwrap_or_else(|error| command_line::exit_with_error(&error.format(&mut command())))
         .verb;
 
+    // With one thread, a slow disk or read would delay Raft's heartbeats.
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if matches!(verb, Some(Verb::Agent(_))) {
         runtime.worker_threads(AGENT_WORKERS);
