@@ -60,7 +60,8 @@ pub struct Failover {
 pub struct Harm {
     losses: usize,
     lapses: u64,
-    moves: u64,
+    /// The IPs that have moved, or returned to a Node whose lease had expired.
+    assignments: u64,
 }
 
 impl Harm {
@@ -68,7 +69,7 @@ impl Harm {
         Harm {
             losses: self.losses - then.losses,
             lapses: self.lapses - then.lapses,
-            moves: self.moves - then.moves,
+            assignments: self.assignments - then.assignments,
         }
     }
 }
@@ -77,8 +78,8 @@ impl fmt::Display for Harm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} Nodes lost, {} leases expired, {} IPs moved",
-            self.losses, self.lapses, self.moves
+            "{} Nodes lost, {} leases expired, {} IPs assigned again",
+            self.losses, self.lapses, self.assignments
         )
     }
 }
@@ -225,7 +226,7 @@ impl Cluster {
             ));
             // Otherwise the zeros of the other measurements would mean nothing.
             ensure!(
-                harm.losses > 0 && harm.moves >= u64::from(hosted),
+                harm.losses > 0 && harm.assignments >= u64::from(hosted),
                 "a real loss was not counted: {harm}"
             );
             took.push(rerouted);
@@ -387,7 +388,7 @@ impl Cluster {
         Ok(Harm {
             losses: self.replicas.losses()?,
             lapses,
-            moves: taken,
+            assignments: taken,
         })
     }
 

@@ -4,7 +4,7 @@
 //! `gateway/FENCING.md` has the argument. The timing of a vouch affects only availability. Safety
 //! requires that a witness counts every vouch, and never returns to an earlier witness set.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{fs, io};
@@ -16,6 +16,7 @@ use holdfast_api::v1::{PeerMessage, WitnessConfig, WitnessSet};
 use prost::Message;
 use tracing::debug;
 
+use super::fence::SLOTS;
 use crate::files;
 
 /// After an outage a witness keeps vouching for this long, because other agents may find the leader
@@ -37,7 +38,8 @@ pub struct Witness {
     node: String,
     save: SaveConfig,
     config: WitnessConfig,
-    ballot: Option<Ballot>,
+    /// The open ballots, oldest first. A busy witness may answer one after the next has begun.
+    ballots: VecDeque<Ballot>,
     vouches: u64,
     /// When it last vouched for each Node.
     vouched: HashMap<String, Instant>,
@@ -55,7 +57,7 @@ impl Witness {
             node,
             save,
             config,
-            ballot: None,
+            ballots: VecDeque::new(),
             vouches: 0,
             vouched: HashMap::new(),
             leader_span: None,
@@ -93,7 +95,7 @@ impl Witness {
         (self.save)(&config)?;
         debug!(generation, previous = current, "saved the witness sets");
         self.config = config;
-        self.ballot = None;
+        self.ballots.clear();
         Ok(())
     }
 
@@ -149,7 +151,7 @@ impl Witness {
                 ?max_lease,
                 "asking no witness: no set covers the lease"
             );
-            self.ballot = None;
+            self.ballots.clear();
             return Vec::new();
         }
 
@@ -158,11 +160,16 @@ impl Witness {
             generation = self.generation(),
             "asking the witnesses to vouch"
         );
-        self.ballot = Some(Ballot {
+        self.ballots.push_back(Ballot {
             nonce,
             lease,
             vouched: BTreeSet::new(),
         });
+        // The slot of an older lease has been armed again.
+        if self.ballots.len() > SLOTS.len() {
+            self.ballots.pop_front();
+        }
+
         let keys = self.config.keys.iter();
         keys.map(|(witness, key)| (witness.clone(), self.sign_message(Kind::Ask, nonce, key)))
             .collect()
@@ -216,12 +223,13 @@ impl Witness {
     /// Returns the key of the lease once a majority has vouched for it.
     pub fn handle_vouch(&mut self, answer: &PeerMessage) -> Option<u32> {
         let key = self.config.keys.get(&answer.node)?;
-        let ballot = self.ballot.as_mut()?;
-
-        // A vouch for an earlier request may precede the arming of this lease.
-        if ballot.nonce != answer.nonce || !has_valid_signature(answer, key) {
+        if !has_valid_signature(answer, key) {
             return None;
         }
+
+        // A vouch counts only for its own request, because it may precede the arming of a later lease.
+        let mut ballots = self.ballots.iter_mut().enumerate();
+        let (index, ballot) = ballots.find(|(_, ballot)| ballot.nonce == answer.nonce)?;
 
         // Only a majority is sure to have a member in the leader's blocking quorum.
         ballot.vouched.insert(answer.node.clone());
@@ -231,7 +239,7 @@ impl Witness {
 
         let lease = ballot.lease;
         debug!(lease, witnesses = ?ballot.vouched, "a majority has vouched");
-        self.ballot = None;
+        self.ballots.drain(..=index);
         Some(lease)
     }
 
@@ -331,6 +339,12 @@ fn a_lease_is_renewed_only_by_a_majority_of_leaderless_witnesses_that_have_the_k
         [None; 4]
     );
     assert_eq!(
+        a.handle_vouch_request(&earlier["a"], now)
+            .and_then(|answer| holder.handle_vouch(&answer)),
+        Some(6),
+        "a late majority renews only the lease that was armed before its request"
+    );
+    assert_eq!(
         b.handle_vouch_request(&asks["b"], now + lease)
             .and_then(|answer| holder.handle_vouch(&answer)),
         Some(7)
@@ -341,6 +355,6 @@ fn a_lease_is_renewed_only_by_a_majority_of_leaderless_witnesses_that_have_the_k
             b.vouches(),
             holder.request_vouches(8, lease * 2, 3).len()
         ),
-        (1, 2, 0)
+        (2, 2, 0)
     );
 }

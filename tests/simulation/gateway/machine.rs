@@ -92,6 +92,8 @@ pub struct Machine {
     pub tamper: Option<fn(&mut v1::NodeReport)>,
     /// How much too long its kernel's timers run.
     pub timer_lag: Duration,
+    /// How long its messages to other agents take.
+    pub peer_latency: Duration,
     /// Replaces the limit of a hand-over that the leader names.
     pub hand_over_max: Option<u32>,
     pub inbox: Vec<v1::PeerMessage>,
@@ -444,7 +446,7 @@ impl Machine {
                     let arrival = if self.has_fault(NodeFault::SlowToPeers) {
                         network.draw_time(6_000)
                     } else {
-                        network.now
+                        network.now + self.peer_latency
                     };
                     network.datagrams.push(Datagram {
                         to,

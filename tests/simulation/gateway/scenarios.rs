@@ -159,6 +159,21 @@ fn a_holder_that_reconnects_to_a_busy_leader_keeps_its_lease() {
 }
 
 #[test]
+fn witnesses_that_answer_slower_than_a_heartbeat_renew_a_lease() {
+    let mut world = start(8);
+    world.checker.healthy = (0..8).collect();
+    for machine in &mut world.machines {
+        machine.peer_latency = Duration::from_millis(600);
+    }
+
+    world.impair_controller(ControllerFault::NoQuorum, 30_000);
+    world.run_for(29_000);
+    assert_eq!(world.find_host(0), Some(7));
+    world.run_for(11_000);
+    assert_eq!(world.find_host(0), Some(7));
+}
+
+#[test]
 fn a_longer_lease_takes_effect_once_the_ledger_has_room_for_it() {
     let mut world = start(3);
     world.checker.healthy = (0..3).collect();

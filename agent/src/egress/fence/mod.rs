@@ -24,7 +24,7 @@ use tracing::debug;
 #[cfg(test)]
 pub use self::rules::build_grant_table;
 pub use self::rules::{
-    Epochs, LeaseDurations, TABLE, build_check_table, build_closed_table, is_in_grant_table,
+    Epochs, LeaseDurations, SLOTS, TABLE, build_check_table, build_closed_table, is_in_grant_table,
     match_hooked_links,
 };
 pub use self::writer::{CommittedFence, DesiredFence, Writer};
