@@ -152,6 +152,12 @@ impl Machine {
         self.process.as_ref()?.programmed_floating_ips()
     }
 
+    pub fn renews_floating_ips(&self) -> bool {
+        self.process
+            .as_ref()
+            .is_some_and(Process::renews_floating_ips)
+    }
+
     pub fn kill_agent(&mut self, network: &mut Network) {
         self.open_streams(network)
             .into_iter()

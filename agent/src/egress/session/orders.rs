@@ -220,9 +220,11 @@ impl Session {
                 .extend(self.orders.drain(..).map(Output::DataPlane));
         }
 
-        // The data plane of an idle agent has nothing to withdraw, and is spared two passes for
-        // each heartbeat.
-        let is_leased = self.is_idle() || self.fence.lease_end().is_some_and(|end| now < end);
+        // An idle agent counts as leased between its heartbeats, which spares the data plane two
+        // passes for each. Once an answer is overdue, the map of floating IPs must expire.
+        let idle_until = self.idle_until.filter(|_| self.is_idle());
+        let leased_until = self.fence.lease_end().max(idle_until);
+        let is_leased = leased_until.is_some_and(|end| now < end);
         let leased = if is_leased {
             Leased::All
         } else if self.fence.long_lease_end().is_some_and(|end| now < end) {

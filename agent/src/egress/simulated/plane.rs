@@ -467,6 +467,11 @@ impl Plane {
         claim.is_some_and(|it| it.probed_until.is_some())
     }
 
+    /// Whether the real data plane would renew the timer of the map of floating IPs.
+    pub fn is_leased(&self) -> bool {
+        self.leased == Leased::All
+    }
+
     /// The map of floating IPs in the kernel. `None` while the previous agent's tables are in use.
     pub fn programmed_floating_ips(&self) -> Option<Vec<v1::FloatingIp>> {
         let items = self

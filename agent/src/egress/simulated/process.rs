@@ -111,6 +111,11 @@ impl Process {
         self.plane.programmed_floating_ips()
     }
 
+    /// Whether it keeps that map from expiring.
+    pub fn renews_floating_ips(&self) -> bool {
+        self.plane.is_leased()
+    }
+
     /// A stalled data plane does nothing, as during a long dump of conntrack.
     pub fn set_plane_stalled(&mut self, is_stalled: bool) {
         self.is_plane_stalled = is_stalled;
