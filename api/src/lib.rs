@@ -29,7 +29,7 @@ pub mod topology;
 
 mod generated {
     #![allow(missing_docs, rustdoc::all, clippy::all, clippy::pedantic)]
-    include!(concat!(env!("OUT_DIR"), "/packages.rs"));
+    include!("../generated/packages.rs");
 }
 
 pub use client::{Access, Client, ClientError};
@@ -39,4 +39,4 @@ pub use generated::holdfast::*;
 pub use timestamp::timestamp;
 
 /// The encoded descriptors of all `.proto` files, for the reflection service.
-pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/descriptors.bin");

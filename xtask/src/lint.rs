@@ -4,7 +4,7 @@ use anyhow::Result;
 use xshell::{Shell, cmd};
 
 use crate::tools::{self, Tool};
-use crate::{chart, links, version};
+use crate::{chart, codegen, links, version};
 
 /// Clippy and rustdoc use the same features, so that the dependencies are checked once.
 const FEATURES: &str = "--features=scenarios,fuzz-targets";
@@ -12,6 +12,7 @@ const FEATURES: &str = "--features=scenarios,fuzz-targets";
 pub fn run(sh: &Shell) -> Result<()> {
     run_quick_lints(sh)?;
     run_clippy(sh)?;
+    codegen::check(sh)?;
     run_rustdoc(sh)
 }
 
@@ -58,6 +59,10 @@ pub fn run_clippy(sh: &Shell) -> Result<()> {
         "cargo clippy --workspace --lib --bins --benches --test * {FEATURES} --locked -- -D warnings"
     )
     .run()?;
+    cmd!(sh, "cargo clippy --locked")
+        .args(codegen::SELECTION)
+        .args(["--", "-D", "warnings"])
+        .run()?;
     Ok(cmd!(
         sh,
         "cargo clippy --locked --package holdfast-statemachine --features next-rules -- -D warnings"

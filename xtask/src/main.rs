@@ -5,6 +5,7 @@ mod build;
 mod chart;
 mod ci;
 mod cnis;
+mod codegen;
 mod dist;
 mod fuzz;
 mod go;
@@ -95,8 +96,8 @@ enum Task {
     Ci(ci::Ci),
     /// Print a seed and the steps of the full run, as the matrix of a workflow
     Matrix,
-    /// Run rustfmt, clippy, rustdoc, cargo-deny, shellcheck, actionlint, and check links, versions
-    /// and the chart's files
+    /// Run rustfmt, clippy, rustdoc, cargo-deny, shellcheck, actionlint, and check links, versions,
+    /// the generated code and the chart's files
     Lint,
     /// Check the dependencies for security advisories and yanked versions. This needs the network
     Advisories,
@@ -107,8 +108,8 @@ enum Task {
     },
     /// Install the system packages that the tiers need, with apt-get
     Packages,
-    /// Regenerate the CRDs, reference pages, alerts, dashboards, the chart's files, golden rulesets
-    /// and new golden bytes
+    /// Regenerate the gRPC code, Kubernetes' schemas, the CRDs, reference pages, alerts, dashboards,
+    /// the chart's files, golden rulesets and new golden bytes
     Generate,
     /// Redraw docs/images/terminal.svg from a real run of `holdfast`
     Screenshot,
@@ -262,6 +263,7 @@ fn soak(sh: &Shell, only: Option<&str>, args: &[String]) -> Result<()> {
 }
 
 fn generate(sh: &Shell) -> Result<()> {
+    codegen::write(sh)?;
     for (group, file) in [
         ("crd.antrea.io", "crd.antrea.io.yaml"),
         ("holdfast.dev", "holdfast.dev/reservations.yaml"),

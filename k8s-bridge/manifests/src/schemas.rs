@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use holdfast_k8s_objects::problem::{FieldProblem, Place, Problem, push_field, push_index};
 use holdfast_k8s_objects::spelling::closest_match;
 use holdfast_k8s_objects::{Kind, ObjectRef, crds, reference_with_kind};
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
-use k8s_openapi::schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value};
 
 use super::budget::PROBLEMS_MAX;
+
+/// The schemas of Kubernetes' own kinds and of their nested types, by name.
+const DEFINITIONS: &str = include_str!("../generated/schemas.json");
 
 /// A cache of each kind's schema.
 #[derive(Debug, Default)]
@@ -39,18 +39,18 @@ impl Schemas {
 
 fn build_schema(kind: Kind) -> Value {
     match kind {
-        Kind::Namespace => schema_of::<Namespace>(),
-        Kind::Node => schema_of::<Node>(),
-        Kind::Pod => schema_of::<Pod>(),
-        Kind::StatefulSet => schema_of::<StatefulSet>(),
+        Kind::Namespace => schema_of("core.v1.Namespace"),
+        Kind::Node => schema_of("core.v1.Node"),
+        Kind::Pod => schema_of("core.v1.Pod"),
+        Kind::StatefulSet => schema_of("apps.v1.StatefulSet"),
         Kind::Network => {
-            let mut schema = schema_of::<Namespace>();
+            let mut schema = schema_of("core.v1.Namespace");
             schema["properties"]["spec"] =
                 serde_json::json!({"type": "object", "properties": {"config": {"type": "string"}}});
             schema
         }
         Kind::IpamClaim => {
-            let mut schema = schema_of::<Namespace>();
+            let mut schema = schema_of("core.v1.Namespace");
             let text = serde_json::json!({"type": "string"});
             let object =
                 |properties| serde_json::json!({"type": "object", "properties": properties});
@@ -66,7 +66,7 @@ fn build_schema(kind: Kind) -> Value {
         Kind::IpPool | Kind::ExternalIpPool | Kind::Egress | Kind::CiliumPolicy => {
             // A CRD leaves `apiVersion`, `kind` and `metadata` to the API server: they are the same
             // for every kind.
-            let mut schema = schema_of::<Namespace>();
+            let mut schema = schema_of("core.v1.Namespace");
             let own = crds::openapi_schema(kind);
             for part in ["spec", "status"] {
                 schema["properties"][part] = own["properties"][part].clone();
@@ -77,10 +77,12 @@ fn build_schema(kind: Kind) -> Value {
 }
 
 /// The schema of a type, with the schemas of its nested types under `$defs`.
-fn schema_of<T: JsonSchema>() -> Value {
-    SchemaGenerator::default()
-        .into_root_schema_for::<T>()
-        .to_value()
+fn schema_of(name: &str) -> Value {
+    let definitions: Value = serde_json::from_str(DEFINITIONS).expect("the generator writes JSON");
+    let schema = definitions.get(format!("io.k8s.api.{name}"));
+    let mut schema = schema.expect("the generator writes this type").clone();
+    schema["$defs"] = definitions;
+    schema
 }
 
 /// The validation of one object against the schema of its kind.

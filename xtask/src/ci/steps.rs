@@ -13,7 +13,7 @@ use super::page_tests;
 use crate::dist::Dist;
 use crate::tiers::{self, FLEET, KERNEL, REGISTRY, SIMULATION, Tier};
 use crate::tools::{self, Tool};
-use crate::{build, lint, prerequisites};
+use crate::{build, codegen, lint, prerequisites};
 
 /// Two tests or suites at a time leave two cores enough time for leases and election timeouts.
 const THREADS: &str = "--test-threads=2";
@@ -73,6 +73,7 @@ fn list_main_steps() -> Vec<Step> {
     let mut steps = vec![
         Step::new("quick lints", Inputs::AllFiles, lint::run_quick_lints),
         Step::new("clippy", Inputs::Code, lint::run_clippy),
+        Step::new("generated code", Inputs::Libraries, codegen::check),
         Step::new("build", Inputs::FirstTier, |sh| {
             Ok(cmd!(sh, "cargo test --workspace --locked --no-run").run()?)
         })
