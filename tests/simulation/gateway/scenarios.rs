@@ -544,16 +544,16 @@ fn idle_agents_send_few_heartbeats_and_wake_for_an_ip() {
 #[test]
 fn an_idle_agent_renews_its_map_of_floating_ips_only_while_the_leader_answers() {
     let mut world = start(12);
-    let renews = |it: &World| it.machines[10].renews_floating_ips();
+    let renews = |it: &World| it.machines[9].renews_floating_ips();
     world.expect_within(10_000, "its lease expires", |it| {
-        it.machines[10].boot.kernel.lease_left().is_none()
+        it.machines[9].boot.kernel.lease_left().is_none()
     });
     for _ in 0..300 {
         world.run_for(100);
         assert!(renews(&world));
     }
 
-    world.add_fault(10, NodeFault::CutFromLeader, 30_000);
+    world.add_fault(9, NodeFault::CutFromLeader, 30_000);
     world.expect_within(20_000, "the renewals stop", |it| !renews(it));
     world.expect_within(60_000, "the renewals resume", renews);
 }
