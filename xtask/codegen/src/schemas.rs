@@ -10,7 +10,7 @@ use k8s_openapi::schemars::Schema;
 use k8s_openapi::schemars::generate::SchemaSettings;
 use k8s_openapi::schemars::transform::RecursiveTransform;
 
-/// Writes one object with the definitions of the kinds and of their nested types, each on a line.
+/// Writes the `$defs` of the kinds and their nested types as JSON, one per line for readable diffs.
 pub fn generate(out: &Path) -> Result<()> {
     let drop_description = |schema: &mut Schema| _ = schema.remove("description");
     let mut generator = SchemaSettings::default()
