@@ -133,7 +133,14 @@ fn forget_what_a_restore_changes(answer: &mut Value) {
 
 /// Its replica was killed with SIGKILL.
 #[test]
-fn a_data_directory_opens() {
+fn the_last_releases_data_directory_opens() {
+    let stored = Stored::unpack(&crate::locate_release(crate::LAST_RELEASE));
+    stored.assert_whole(&stored.path("data"));
+}
+
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn every_data_directory_opens() {
     for stored in Stored::of_each_ledger() {
         stored.assert_whole(&stored.path("data"));
     }
