@@ -349,13 +349,19 @@ impl ConntrackSweeper {
             );
         }
 
+        // A Pod that loses its verdict keeps its entries, but not their tuples.
+        let egress_ips = plan.egress_ips().collect();
+        let replaced = rewritten.iter().map(|(entry, _)| entry);
+        keep_tuples_taken(commands, &egress_ips, replaced);
         Entry::replace_all(netlink, &rewritten)?;
+
         if !resetting.is_empty() {
             let mut transaction = Transaction::begin();
             transaction.replace_set_elements(&ruleset::build_reset_set(resetting));
             transaction.commit(netlink)?;
         }
-        end_connections(netlink, commands, &plan.egress_ips().collect(), &ended)?;
+        keep_tuples_taken(commands, &egress_ips, &ended);
+        Entry::remove_all(netlink, &ended)?;
         if let Err(error) = tickle::send_to_clients(&tickled) {
             warn!(%error, "failed to send tickle ACKs; some connections stall until their Pod sends");
         }
@@ -386,7 +392,8 @@ impl ConntrackSweeper {
         };
 
         let ended = Entry::list(netlink, |it| is_outbound(it) || is_inbound(it))?;
-        end_connections(netlink, commands, egress_ips, &ended)
+        keep_tuples_taken(commands, egress_ips, &ended);
+        Entry::remove_all(netlink, &ended)
     }
 
     /// The entries that a sweep must judge. `now` has the plan's mappings.
@@ -424,19 +431,18 @@ impl ConntrackSweeper {
     }
 }
 
-/// Removes entries. The UDP tuples of `egress_ips` stay taken, because their servers may still send.
-fn end_connections(
-    netlink: &Netlink,
+/// Call it before entries are removed or replaced. The UDP tuples of `egress_ips` stay taken, because
+/// their servers may still send.
+fn keep_tuples_taken<'a>(
     commands: &Commands,
     egress_ips: &BTreeSet<IpAddr>,
-    ended: &[Entry],
-) -> io::Result<()> {
-    let connections = ended.iter().map(|entry| &entry.connection);
+    entries: impl IntoIterator<Item = &'a Entry>,
+) {
+    let connections = entries.into_iter().map(|entry| &entry.connection);
     heard::remember_flows(
         commands,
         connections.filter(|it| egress_ips.contains(&it.source.ip())),
     );
-    Entry::remove_all(netlink, ended)
 }
 
 /// Removes the entries that are left from an earlier time at which this Node hosted these IPs. They

@@ -254,6 +254,7 @@ const IDENTITY: &[Case<Lab>] = &[
 /// The first case has an unused IP. The others wait for two minutes where they need shared ports.
 const REPLIES: &[Case<Lab>] = &[
     case!(replies::a_new_pod_gets_no_tuple_of_a_deleted_one),
+    case!(replies::the_tuples_of_a_deleted_pod_on_the_egress_node_stay_taken),
     case!(replies::divided_blocks_and_new_pods_have_udp_after_a_failover_and_a_scan),
     case!(replies::a_port_leads_to_its_pod),
 ];

@@ -29,9 +29,12 @@ fn open_flows(pod: Host, server: &UdpSocket, first: u16, count: u16) -> BTreeSet
     seen
 }
 
+fn list_heard(node: u8) -> String {
+    Host::Node(node).shell("nft list set inet holdfast heard4")
+}
+
 fn count_heard(node: u8) -> usize {
-    let listed = Host::Node(node).shell("nft list set inet holdfast heard4");
-    listed.matches("expires").count()
+    list_heard(node).matches("expires").count()
 }
 
 fn select(lab: &Lab, pods: &[String]) {
@@ -77,6 +80,24 @@ pub fn a_new_pod_gets_no_tuple_of_a_deleted_one(lab: &mut Lab) {
         assert_eq!(after.intersection(&before).count(), 0);
     }
     assert!(lab.agent(3).count("egress_dropped_packets", "collided") > 0);
+}
+
+/// Such a Pod's entries outlast its verdict, because its link still exists.
+pub fn the_tuples_of_a_deleted_pod_on_the_egress_node_stay_taken(lab: &mut Lab) {
+    let local = Pod(2, 'a');
+    lab.main_egress_on(2);
+    expect_sources(&[local], MAIN);
+    let server = bind_server(V4);
+    let ports = open_flows(local, &server, 2_000, 15);
+
+    lab.objects.delete(Kind::Pod, "pod2a");
+    let server_port = server.local_addr().expect("it is bound").port();
+    let count_free = || {
+        let heard = list_heard(2);
+        let is_heard = |port: &&u16| heard.contains(&format!(" . {server_port} . {port} "));
+        ports.len() - ports.iter().filter(is_heard).count()
+    };
+    until("every tuple is heard", count_free, |free| *free == 0);
 }
 
 pub fn divided_blocks_and_new_pods_have_udp_after_a_failover_and_a_scan(lab: &mut Lab) {
