@@ -24,7 +24,9 @@ pub fn add_dispatch_map(
     for (pod, chains) in pods {
         let chain = chains.uniform_value().cloned().unwrap_or_else(|| {
             let map = table.add_range_map(name, &chains);
-            table.add_chain(&map, None, [Rule::ip(chains.family()).vmap(far, &map)]);
+            let look_up = Rule::ip(chains.family()).vmap(far, &map);
+            // The map has no gaps, but a flush may empty it after the first lookup.
+            table.add_chain(&map, None, [look_up, Rule::any().discard()]);
             map
         });
         elements.push((pod, Value::Goto(chain)));

@@ -97,7 +97,7 @@ impl Plan<'_> {
 
         let check =
             for_both_families(|rule| rule.in_set(Source, CHECKED_SOURCES).goto("check-port"));
-        table.add_chain("from-ports", Some(Hook::Filter(PreRouting, -309)), check);
+        table.add_chain("from-ports", Some(Hook::Filter(PreRouting, -299)), check);
 
         table.remove_unmatchable_rules();
         Some(table)

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, PostRouting, PreRouting};
+use netlink_packet_netfilter::nftables::InetHookNumber::{Forward, PostRouting};
 use netlink_packet_netfilter::nftables::MetaKey;
 
 use super::commands::{ADMITTED, Timer};
@@ -318,29 +318,26 @@ impl Plan<'_> {
     pub(super) fn send_pod_ports_to(&self, chain: &str) -> impl Iterator<Item = Rule> {
         let outward = self.network.outward_veths.iter();
         outward
-            .map(|port| Rule::any().iif(*port).accept())
+            .map(|port| Rule::any().iif(*port).return_to_caller())
             .chain([Rule::any().iifkind("veth").goto(chain)])
     }
 
-    pub(super) fn add_port_chains(&self, table: &mut Table) {
+    /// Returns the rules for the bridge table's chain `steer`.
+    pub(super) fn add_port_chains(&self, table: &mut Table) -> [Rule; 2] {
         self.add_source_sets(table);
         self.add_identified_set(table);
 
-        let mut rules = match_open_links().map(Rule::accept).to_vec();
+        let mut rules = match_open_links().map(Rule::return_to_caller).to_vec();
         rules.extend(for_both_families(|rule| {
             rule.in_set(SourceAndGroup, IDENTIFIED)
                 .set_priority(FROM_OWN_PORT)
-                .accept()
+                .return_to_caller()
         }));
         rules.extend(for_both_families(|rule| {
             rule.in_set(Source, SELECTED_HERE).goto("unknown-port")
         }));
         rules.extend(self.send_pod_ports_to("unknown-port"));
         table.add_chain("check-port", None, rules);
-
-        let check =
-            for_both_families(|rule| rule.in_set(Source, CHECKED_SOURCES).goto("check-port"));
-        table.add_chain("from-ports", Some(Hook::Filter(PreRouting, -310)), check);
         self.add_unknown_port_chain(table);
 
         let by_own_port =
@@ -352,6 +349,8 @@ impl Plan<'_> {
         );
         let check = Rule::any().has_priority(FOR_OWN_PORT).goto("by-own-port");
         table.add_chain("to-ports", Some(Hook::Filter(PostRouting, 0)), [check]);
+
+        for_both_families(|rule| rule.in_set(Source, CHECKED_SOURCES).jump("check-port"))
     }
 
     /// A bridge to a LAN has no connection state, so it hands whatever may open a connection to the
@@ -362,12 +361,12 @@ impl Plan<'_> {
         if self.bridges().next().is_some() {
             for near in ["internal", "lans"] {
                 rules.extend(for_both_families(|rule| {
-                    rule.in_set(Destination, near).accept()
+                    rule.in_set(Destination, near).return_to_caller()
                 }));
             }
             let tcp = Rule::any().l4proto(TCP);
-            rules.push(tcp.clone().has_none_of(TCP_FLAGS, SYN).accept());
-            rules.push(tcp.has_any_of(TCP_FLAGS, ACK).accept());
+            rules.push(tcp.clone().has_none_of(TCP_FLAGS, SYN).return_to_caller());
+            rules.push(tcp.has_any_of(TCP_FLAGS, ACK).return_to_caller());
         }
 
         // Not every kernel can match a port's bridge, so the source tells which it is.

@@ -78,13 +78,22 @@ impl Plan<'_> {
 
     /// `None` if no bridge needs rules.
     pub fn build_bridge_table(&self, deselected: &SelectedTraffic) -> Option<Table> {
-        let checks_only = || self.checks_ports().then(|| Table::new(BRIDGE));
-        let mut table = self
-            .build_lan_bridge_table(deselected)
-            .or_else(checks_only)?;
-        if self.checks_ports() {
-            self.add_port_chains(&mut table);
+        let has_lan_bridge = self.bridges().next().is_some();
+        if !has_lan_bridge && !self.checks_ports() {
+            return None;
         }
+        let mut table = Table::new(BRIDGE);
+
+        // A flush removes the hooks one by one, so the hook that flags a frame also steers it.
+        let mut rules = Vec::new();
+        if self.checks_ports() {
+            rules.extend(self.add_port_chains(&mut table));
+        }
+        if has_lan_bridge {
+            rules.extend(self.add_lan_steering(&mut table, deselected));
+            self.restrict_bridge_ports(&mut table);
+        }
+        table.add_chain("steer", Some(Hook::Filter(PreRouting, -300)), rules);
 
         table.remove_unmatchable_rules();
         Some(table)
@@ -92,12 +101,10 @@ impl Plan<'_> {
 
     /// Hands the packets of selected Pods to the Node's routing, where the Node only bridges them
     /// to its LAN. The `deselected` traffic is still handed over, so that its connections can be
-    /// reset.
-    fn build_lan_bridge_table(&self, deselected: &SelectedTraffic) -> Option<Table> {
+    /// reset. Returns the rules for the chain `steer`.
+    fn add_lan_steering(&self, table: &mut Table, deselected: &SelectedTraffic) -> Vec<Rule> {
         let network = self.network;
-        self.bridges().next()?;
-        let mut table = Table::new(BRIDGE);
-        self.add_exempt_sets(&mut table);
+        self.add_exempt_sets(table);
         table.add_chain(BYPASS_CHAIN, None, []);
         let mut outward = Vec::new();
         let mut inward = Vec::new();
@@ -111,8 +118,7 @@ impl Plan<'_> {
             let Some(mac) = self.bridge_at(route.link).and_then(|bridge| bridge.mac) else {
                 continue;
             };
-            let to_host =
-                add_set_mac_chain(&mut table, mac, |rule| rule.set_pkttype_host().accept());
+            let to_host = add_set_mac_chain(table, mac, |rule| rule.set_pkttype_host().accept());
             let claimed = pod.paths.map(|path| path.verdict != Verdict::Bypass);
             let before = deselected.get(&address).unwrap_or(&claimed);
             let chains = claimed.zip(before, |now, then| {
@@ -128,6 +134,7 @@ impl Plan<'_> {
             outward.push((address, chains));
         }
         table.add_set("named", self.local_pods().map(|(address, _)| address));
+        table.add_set("steered", outward.iter().map(|(address, _)| *address));
 
         let is_far = |rule: Rule, end| rule.not_in_set(end, "internal").not_in_set(end, "lans");
         let mut rules = vec![Rule::any().for_host().accept()];
@@ -136,12 +143,15 @@ impl Plan<'_> {
             (Destination, Source, "from-pods", outward),
             (Source, Destination, "to-pods", inward),
         ] {
-            add_dispatch_map(&mut table, map, far, pods);
+            add_dispatch_map(table, map, far, pods);
             rules.extend(for_both_families(|rule| is_far(rule, far).vmap(pod, map)));
         }
-        table.add_chain("steer", Some(Hook::Filter(PreRouting, -300)), rules);
-        self.restrict_bridge_ports(&mut table);
-        Some(table)
+
+        // While a flush commits, the maps are empty before the rules are gone.
+        let outbound = for_both_families(|rule| is_far(rule, Destination));
+        let missed = outbound.into_iter().chain(match_peer_traffic(Source));
+        rules.extend(missed.map(|rule| rule.in_set(Source, "steered").discard()));
+        rules
     }
 
     /// A packet that `br_netfilter` forwards gets its SNAT after the last bridge hook, and never

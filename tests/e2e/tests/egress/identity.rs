@@ -232,9 +232,16 @@ pub fn a_flush_beside_a_running_agent_leaks_nothing(lab: &mut Lab) {
     let flows = Flows::start(&Route::to_partner(&SELECTED), Duration::from_millis(1));
     flows.expect_answers();
 
-    for node in [1, 2, 3, 4] {
+    for node in [1, 2, 3, 4].repeat(3) {
         let cni = Node(node).shell("nft list table inet cni");
+
+        // The kernel takes only some tens of microseconds to remove a table.
+        let dense = Flows::start(&Route::to_partner(&[Pod(node, 'a')]), Duration::ZERO);
         Node(node).shell(&format!("nft --file - <<'END'\nflush ruleset\n{cni}\nEND"));
+        let sources = dense.all_sources();
+        drop(dense);
+        assert!(sources.is_subset(&MAIN.into()), "node{node}: {sources:?}");
+
         flows.expect_answers();
     }
     assert!(
