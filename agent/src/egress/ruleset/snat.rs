@@ -7,6 +7,7 @@ use netlink_packet_netfilter::nftables::InetHookNumber::PostRouting;
 
 use super::dispatch::{BYPASS_CHAIN, add_dispatch_map};
 use super::families::for_both_families;
+use super::identity::SELECTED_HERE;
 use super::measure::{COUNT_LOCAL_REPLY, COUNT_SENT, track_bgp_connections};
 use super::ports::{Translation, UdpPolicy};
 use super::{ASSURED, DNAT, NEW, RELATED, REPLY, SELECTED, VERIFIED, accept_unselected_pods};
@@ -210,6 +211,10 @@ impl Plan<'_> {
         for pod in [OriginalSource, Source] {
             rules.extend(for_both_families(|rule| rule.vmap(pod, VERIFIED)));
         }
+        // A flush may have emptied the maps since this packet was steered.
+        rules.extend(for_both_families(|rule| {
+            rule.in_set(OriginalSource, SELECTED_HERE).discard()
+        }));
         // Another program has masqueraded this to an egress IP.
         rules.extend(for_both_families(|rule| {
             rule.has_any_of(Field::State, NEW)
