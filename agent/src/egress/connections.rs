@@ -351,17 +351,18 @@ impl ConntrackSweeper {
 
         // A Pod that loses its verdict keeps its entries, but not their tuples.
         let egress_ips = plan.egress_ips().collect();
-        let replaced = rewritten.iter().map(|(entry, _)| entry);
+        let replaced = rewritten.iter().map(|(entry, _)| &entry.connection);
         keep_tuples_taken(commands, &egress_ips, replaced);
-        Entry::replace_all(netlink, &rewritten)?;
+        Entry::replace_all(netlink, &rewritten, |opened| {
+            keep_tuples_taken(commands, &egress_ips, [&opened]);
+        })?;
 
         if !resetting.is_empty() {
             let mut transaction = Transaction::begin();
             transaction.replace_set_elements(&ruleset::build_reset_set(resetting));
             transaction.commit(netlink)?;
         }
-        keep_tuples_taken(commands, &egress_ips, &ended);
-        Entry::remove_all(netlink, &ended)?;
+        end_connections(netlink, commands, &egress_ips, &ended)?;
         if let Err(error) = tickle::send_to_clients(&tickled) {
             warn!(%error, "failed to send tickle ACKs; some connections stall until their Pod sends");
         }
@@ -392,8 +393,7 @@ impl ConntrackSweeper {
         };
 
         let ended = Entry::list(netlink, |it| is_outbound(it) || is_inbound(it))?;
-        keep_tuples_taken(commands, egress_ips, &ended);
-        Entry::remove_all(netlink, &ended)
+        end_connections(netlink, commands, egress_ips, &ended)
     }
 
     /// The entries that a sweep must judge. `now` has the plan's mappings.
@@ -431,18 +431,26 @@ impl ConntrackSweeper {
     }
 }
 
-/// Call it before entries are removed or replaced. The UDP tuples of `egress_ips` stay taken, because
-/// their servers may still send.
+fn end_connections(
+    netlink: &Netlink,
+    commands: &Commands,
+    egress_ips: &BTreeSet<IpAddr>,
+    entries: &[Entry],
+) -> io::Result<()> {
+    let connections = entries.iter().map(|entry| &entry.connection);
+    keep_tuples_taken(commands, egress_ips, connections);
+    Entry::remove_all(netlink, entries)
+}
+
+/// The UDP tuples of `egress_ips` must stay taken without their entries, because their servers may
+/// still send.
 fn keep_tuples_taken<'a>(
     commands: &Commands,
     egress_ips: &BTreeSet<IpAddr>,
-    entries: impl IntoIterator<Item = &'a Entry>,
+    connections: impl IntoIterator<Item = &'a Connection>,
 ) {
-    let connections = entries.into_iter().map(|entry| &entry.connection);
-    heard::remember_flows(
-        commands,
-        connections.filter(|it| egress_ips.contains(&it.source.ip())),
-    );
+    let has_egress_ip = |connection: &&Connection| egress_ips.contains(&connection.source.ip());
+    heard::remember_flows(commands, connections.into_iter().filter(has_egress_ip));
 }
 
 /// Removes the entries that are left from an earlier time at which this Node hosted these IPs. They

@@ -149,7 +149,7 @@ pub fn import_connections(
     added.extend(of_local_pods.into_values());
 
     // Another Node's message must not keep this one from hosting the IP.
-    match Entry::replace_all(netlink, &replaced) {
+    match Entry::replace_all(netlink, &replaced, |opened| import.untracked.push(opened)) {
         Ok(overtaken) => import.untracked.extend(overtaken),
         Err(error) => {
             warn!(%error, "failed to import the connections of this Node's own Pods");

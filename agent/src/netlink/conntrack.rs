@@ -103,21 +103,47 @@ impl Entry {
     }
 
     /// Tracks each entry's connection with another NAT. Returns those for which packets were faster.
+    /// `retire` gets each connection that such a packet opens with the new source IP, before its
+    /// entry is removed.
     pub fn replace_all(
         netlink: &Netlink,
         changes: &[(Entry, Connection)],
+        mut retire: impl FnMut(Connection),
     ) -> io::Result<Vec<Connection>> {
         let mut lost = Vec::new();
         for batch in changes.chunks(BATCH_MAX / 2) {
             // A packet that comes between a removal and its addition makes an entry with another
             // port.
             let overtaken = Entry::try_replace(netlink, &batch.iter().collect::<Vec<_>>())?;
-            if !overtaken.is_empty() {
-                let again = Entry::try_replace(netlink, &overtaken)?;
-                lost.extend(again.into_iter().map(|(_, connection)| *connection));
+            if overtaken.is_empty() {
+                continue;
             }
+
+            for (entry, wanted) in &overtaken {
+                if let Some(opened) = entry.read_again(netlink)?
+                    && opened.source.ip() == wanted.source.ip()
+                {
+                    retire(opened);
+                }
+            }
+            let again = Entry::try_replace(netlink, &overtaken)?;
+            lost.extend(again.into_iter().map(|(_, connection)| *connection));
         }
         Ok(lost)
+    }
+
+    /// The connection that has this entry's original tuple now.
+    fn read_again(&self, netlink: &Netlink) -> io::Result<Option<Connection>> {
+        let mut requests = Requests::default();
+        let request = self.build_request(ConntrackMessage::Get);
+        requests.push("reading a connection", 0, request);
+
+        let mut present = None;
+        ignore_not_found(netlink.send(&requests, |payload| {
+            let entry = parse_entry(Attributes::from_netfilter(payload));
+            present = entry.map(|(connection, _)| connection);
+        }))?;
+        Ok(present)
     }
 
     /// Returns the changes whose connection had an entry again.
@@ -152,12 +178,16 @@ impl Entry {
     }
 
     fn delete_message(&self) -> NetfilterMessage {
+        self.build_request(ConntrackMessage::Delete)
+    }
+
+    fn build_request(
+        &self,
+        kind: fn(Vec<ConntrackAttribute>) -> ConntrackMessage,
+    ) -> NetfilterMessage {
         let tuple =
             ConntrackAttribute::Other(attribute(CTA_TUPLE_ORIG | NLA_F_NESTED, self.tuple.clone()));
-        build_message(
-            Some(&self.connection),
-            ConntrackMessage::Delete(vec![tuple]),
-        )
+        build_message(Some(&self.connection), kind(vec![tuple]))
     }
 }
 
