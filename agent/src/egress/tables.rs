@@ -69,7 +69,7 @@ pub fn write_tables(
         BRIDGE,
         plan.build_bridge_table(deselected),
     )?;
-    update_hook_tables(&mut transaction, netlink, plan)?;
+    update_hook_tables(&mut transaction, netlink, plan, plan.list_selected_pods())?;
     commit(transaction, netlink).map(|()| was_missing)
 }
 
@@ -104,8 +104,12 @@ fn start_listening(
 
 /// Commits only the tables that outlast a flush. They last for as long as this socket is open.
 pub fn write_hook_tables(netlink: &Netlink, plan: &Plan) -> io::Result<()> {
+    // The previous agent's tables flag only the packets of the Pods that they know.
+    let inet = KernelTable::read(netlink, INET)?;
+    let selected = inet.set_elements(ruleset::SELECTED).map(|(pod, _)| pod);
+
     let mut transaction = Transaction::begin();
-    update_hook_tables(&mut transaction, netlink, plan)?;
+    update_hook_tables(&mut transaction, netlink, plan, selected.collect())?;
     commit(transaction, netlink)
 }
 
@@ -113,12 +117,13 @@ fn update_hook_tables(
     transaction: &mut Transaction,
     netlink: &Netlink,
     plan: &Plan,
+    selected: Vec<IpAddr>,
 ) -> io::Result<()> {
     update_table(
         transaction,
         netlink,
         INET_HOOKS,
-        Some(plan.build_inet_hooks()),
+        Some(plan.build_inet_hooks(selected)),
     )?;
     update_table(
         transaction,

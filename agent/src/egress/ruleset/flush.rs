@@ -3,15 +3,19 @@
 //! They drop the outbound packets that the other tables should have checked and have not. That
 //! lasts only until the agent has repaired those, so these rules know no exceptions.
 
-use netlink_packet_netfilter::nftables::InetHookNumber::PreRouting;
+use std::net::IpAddr;
+
+use netlink_packet_netfilter::nftables::InetHookNumber::{PostRouting, PreRouting};
 
 use super::families::for_both_families;
+use super::floating_peers::{PEER_RANGES, match_peer_traffic};
 use super::identity::{
     CHECKED, CHECKED_SOURCES, FROM_OTHER_PORT, FROM_OWN_PORT, SELECTED_HERE, match_open_links,
 };
-use super::{BRIDGE, INET, NEW, REPLY, match_local_destination};
+use super::snat::{SOURCE_VERIFIED, VERIFY_PRIORITY};
+use super::{BRIDGE, CONFIRMED, INET, NEW, REPLY, SELECTED, match_local_destination};
 use crate::egress::plan::Plan;
-use crate::netlink::nft::Field::{self, Destination, Source};
+use crate::netlink::nft::Field::{self, Destination, OriginalDestination, OriginalSource, Source};
 use crate::netlink::nft::{Hook, Rule, Table, TableId};
 use crate::netlink::tunnel;
 
@@ -24,10 +28,12 @@ impl Plan<'_> {
         table.is_owned = true;
         table.add_interval_set("internal", &self.internal);
         self.add_source_sets(&mut table);
+        self.add_peer_sets(&mut table);
         table
     }
 
-    pub fn build_inet_hooks(&self) -> Table {
+    /// `selected` is the set of that name in the table `inet holdfast`.
+    pub fn build_inet_hooks(&self, selected: Vec<IpAddr>) -> Table {
         let mut table = self.begin_hook_table(INET_HOOKS);
 
         // Without conntrack and NAT, the Node would answer the replies to its egress IPs with resets.
@@ -35,6 +41,13 @@ impl Plan<'_> {
         table.add_chain("nat", Some(Hook::Snat(i32::MAX)), [keep_hooked]);
 
         let mut rules = vec![Rule::any().equals(Field::Direction, REPLY).accept()];
+        rules.extend(match_peer_traffic(OriginalSource).map(Rule::discard));
+        // The IP of a peer on this Node has had its DNAT.
+        rules.extend(for_both_families(|rule| {
+            rule.in_set(OriginalSource, SELECTED_HERE)
+                .in_set(OriginalDestination, PEER_RANGES)
+                .discard()
+        }));
         rules.extend(for_both_families(|rule| {
             rule.in_set(Destination, "internal").accept()
         }));
@@ -60,6 +73,10 @@ impl Plan<'_> {
         let priority = self.options.hook_priority.saturating_add(1);
         table.add_chain("from-pods", Some(Hook::Filter(PreRouting, priority)), rules);
 
+        if !selected.is_empty() {
+            add_overtaken_chain(&mut table, selected);
+        }
+
         table.remove_unmatchable_rules();
         table
     }
@@ -76,6 +93,9 @@ impl Plan<'_> {
         for flag in [FROM_OWN_PORT, FROM_OTHER_PORT] {
             rules.push(Rule::any().has_priority(flag).accept());
         }
+        rules.extend(for_both_families(|rule| {
+            rule.in_set(Source, SELECTED_HERE).goto("unchecked")
+        }));
         rules.extend(self.send_pod_ports_to("unchecked"));
         table.add_chain("check-port", None, rules);
 
@@ -84,6 +104,7 @@ impl Plan<'_> {
             Rule::any().set_priority(FROM_OTHER_PORT),
             Rule::any().for_host().accept(),
         ];
+        rules.extend(match_peer_traffic(Source).map(Rule::discard));
         for near in ["internal", "lans"] {
             rules.extend(for_both_families(|rule| {
                 rule.in_set(Destination, near).accept()
@@ -102,4 +123,20 @@ impl Plan<'_> {
         table.remove_unmatchable_rules();
         Some(table)
     }
+}
+
+/// A flush can remove SNAT and its check after a packet was steered. Only a connection's first
+/// packet then gets another source.
+fn add_overtaken_chain(table: &mut Table, selected: Vec<IpAddr>) {
+    table.add_set(SELECTED, selected);
+
+    let mut rules = vec![
+        Rule::any().has_any_of(Field::Status, CONFIRMED).accept(),
+        Rule::any().has_priority(SOURCE_VERIFIED).accept(),
+    ];
+    rules.extend(for_both_families(|rule| {
+        rule.in_set(OriginalSource, SELECTED).goto("unchecked")
+    }));
+    let hook = Hook::Filter(PostRouting, VERIFY_PRIORITY + 1);
+    table.add_chain("overtaken", Some(hook), rules);
 }

@@ -150,7 +150,7 @@ impl Plan<'_> {
         // While a flush commits, the maps are empty before the rules are gone.
         let outbound = for_both_families(|rule| is_far(rule, Destination));
         let missed = outbound.into_iter().chain(match_peer_traffic(Source));
-        rules.extend(missed.map(|rule| rule.in_set(Source, "steered").discard()));
+        rules.extend(missed.map(|rule| rule.in_set(Source, "steered").goto("stray")));
         rules
     }
 

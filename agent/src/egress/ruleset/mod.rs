@@ -161,13 +161,7 @@ impl Plan<'_> {
     pub fn build_inet_table(&self) -> Table {
         let mut table = Table::new(INET);
         table.add_set("carried", self.exits.keys().copied());
-        table.add_set(
-            SELECTED,
-            self.pods
-                .iter()
-                .filter(|(_, pod)| pod.is_selected())
-                .map(|(address, _)| *address),
-        );
+        table.add_set(SELECTED, self.list_selected_pods());
         table.add_set(
             UNSELECTED,
             self.local_pods()
@@ -190,6 +184,11 @@ impl Plan<'_> {
 
         table.remove_unmatchable_rules();
         table
+    }
+
+    pub fn list_selected_pods(&self) -> Vec<IpAddr> {
+        let selected = self.pods.iter().filter(|(_, pod)| pod.is_selected());
+        selected.map(|(address, _)| *address).collect()
     }
 
     /// The data plane's part of the fence.

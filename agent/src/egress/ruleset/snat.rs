@@ -10,7 +10,9 @@ use super::families::for_both_families;
 use super::identity::SELECTED_HERE;
 use super::measure::{COUNT_LOCAL_REPLY, COUNT_SENT, track_bgp_connections};
 use super::ports::{Translation, UdpPolicy};
-use super::{ASSURED, DNAT, NEW, RELATED, REPLY, SELECTED, VERIFIED, accept_unselected_pods};
+use super::{
+    ASSURED, CONFIRMED, DNAT, NEW, RELATED, REPLY, SELECTED, VERIFIED, accept_unselected_pods,
+};
 use super::{floating, heard, udp};
 use crate::egress::fence;
 use crate::egress::plan::{Path, Plan, Pod, Verdict};
@@ -18,6 +20,11 @@ use crate::netlink::ip::{Family, Networks};
 use crate::netlink::nft::Field::{self, Destination, OriginalSource, ReplyDestination, Source};
 use crate::netlink::nft::{Hook, Rule, Table};
 use crate::netlink::tunnel;
+
+/// The priority of the hook `verify`, which comes after every SNAT.
+pub(super) const VERIFY_PRIORITY: i32 = 110;
+/// The `meta priority` by which that hook flags the first packet of a selected Pod's connection.
+pub(super) const SOURCE_VERIFIED: u32 = 0x7605_0000;
 
 fn choose_translation(address: IpAddr, pod: &Pod, path: &Path) -> Option<Translation> {
     let udp = UdpPolicy::new(path.ports);
@@ -143,6 +150,9 @@ impl Plan<'_> {
             .map(|family| self.match_unchecked_packets(family).accept())
             .to_vec();
         rules.extend([
+            Rule::any()
+                .has_none_of(Field::Status, CONFIRMED)
+                .set_priority(SOURCE_VERIFIED),
             Rule::any().oifname(tunnel::NAME).accept(),
             self.match_vxlan(Rule::any()).accept(),
         ]);
@@ -213,7 +223,7 @@ impl Plan<'_> {
         }
         // A flush may have emptied the maps since this packet was steered.
         rules.extend(for_both_families(|rule| {
-            rule.in_set(OriginalSource, SELECTED_HERE).discard()
+            rule.in_set(OriginalSource, SELECTED_HERE).goto("stray")
         }));
         // Another program has masqueraded this to an egress IP.
         rules.extend(for_both_families(|rule| {
@@ -221,7 +231,8 @@ impl Plan<'_> {
                 .in_set(Source, "held")
                 .goto("stray")
         }));
-        table.add_chain("verify", Some(Hook::Filter(PostRouting, 110)), rules);
+        let hook = Hook::Filter(PostRouting, VERIFY_PRIORITY);
+        table.add_chain("verify", Some(hook), rules);
 
         table.add_chain(
             "from-local",

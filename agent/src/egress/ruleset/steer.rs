@@ -84,7 +84,7 @@ impl Plan<'_> {
         rules.extend(for_both_families(|rule| rule.vmap(Source, "pods")));
         // While a flush commits, the maps are empty before the rules are gone.
         rules.extend(for_both_families(|rule| {
-            rule.in_set(Source, SELECTED_HERE).discard()
+            rule.in_set(Source, SELECTED_HERE).goto("stray")
         }));
         table.add_chain(
             "steer",

@@ -16,7 +16,7 @@ fn assert_golden(name: &str, node: &Node) {
         plan.build_inet_table(),
         plan.build_tunnel_table(),
         plan.build_fence_checks(),
-        plan.build_inet_hooks(),
+        plan.build_inet_hooks(plan.list_selected_pods()),
     ];
     assert_listing(
         name,

@@ -96,6 +96,18 @@ impl Route {
         }
     }
 
+    /// Sends one datagram, and fails if the server gets it from another source than this.
+    #[track_caller]
+    pub fn expect_no_source_but(self, allowed: IpAddr) {
+        let [client, server] = self.udp_sockets(PORT).expect("binds");
+        server.set_read_timeout(Some(ATTEMPT)).expect("a timeout");
+        client.send_to(&[0], self.dials).expect("it has a route");
+
+        if let Ok((_, source)) = server.recv_from(&mut [0]) {
+            assert_eq!(source.ip(), allowed, "{self:?}");
+        }
+    }
+
     /// Makes one attempt at a connection.
     pub fn tcp(self) -> io::Result<Connection> {
         let listener = self

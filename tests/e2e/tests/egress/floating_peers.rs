@@ -13,6 +13,7 @@ use holdfast_e2e::lab::floating::{APART, create_pools_apart, open_pools, start_p
 use holdfast_e2e::lab::flows::Flows;
 use holdfast_e2e::lab::host::Host::{self, Node, Outside, Pod};
 use holdfast_e2e::lab::host::{Dual, V4, V6, of_pools};
+use holdfast_e2e::lab::nftables::FLUSH;
 use holdfast_e2e::lab::objects::POOLS;
 use holdfast_e2e::lab::route::{PORT, Route};
 use holdfast_e2e::lab::wait::{PATIENCE, until};
@@ -119,6 +120,26 @@ pub fn they_keep_their_ips_and_ports_through_every_move(lab: &mut Lab) {
                 [&b, &a]
             });
         }
+    }
+}
+
+pub fn no_flush_gives_them_another_source(lab: &mut Lab) {
+    lab.objects.set_peer_source(&POOLS, Some("floating-ip"));
+    let [mut a, b] = start_pair(lab);
+
+    // The Pods of node3 are bridged without br_netfilter.
+    for node in [1, 3, 4] {
+        a.move_to(lab, Pod(node, 'a'));
+        expect_peers([&a, &b]);
+
+        lab.agent(node).process().stop();
+        Node(node).shell(FLUSH);
+        for (route, source) in b.list_routes_from(a.home).into_iter().zip(a.addresses) {
+            route.expect_no_source_but(source);
+        }
+
+        lab.agent(node).process().go_on();
+        expect_peers([&a, &b]);
     }
 }
 

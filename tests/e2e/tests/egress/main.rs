@@ -21,6 +21,7 @@ mod floating;
 mod floating_faults;
 mod floating_list;
 mod floating_peers;
+mod flushes;
 mod gate;
 mod health;
 mod hosts;
@@ -212,6 +213,7 @@ const FLOATING: &[Case<Lab>] = &[
     case!(floating_peers::they_keep_their_ips_and_ports_through_every_move),
     case!(floating_peers::only_the_pods_of_two_such_pools_change_their_source),
     case!(floating_peers::no_restart_and_no_misspelling_interrupts_them),
+    case!(floating_peers::no_flush_gives_them_another_source),
     case!(floating_peers::etcd_with_peer_tls_gets_its_quorum),
     case!(floating_faults::a_service_never_leads_from_the_ip_to_its_node),
     case!(floating_faults::a_firewall_that_drops_inbound_connections_is_named),
@@ -247,6 +249,8 @@ const IDENTITY: &[Case<Lab>] = &[
     case!(identity::without_a_controller_each_sandbox_gets_only_its_own_pods_rights),
     case!(identity::no_install_and_no_restart_interrupts_a_pod_that_nothing_selects),
     case!(identity::a_flush_beside_a_running_agent_leaks_nothing),
+    case!(flushes::a_packet_that_one_overtakes_is_dropped),
+    case!(flushes::a_bridged_pod_is_held_whatever_the_kind_of_its_port),
     case!(identity::a_node_without_an_agent_stops_translating_floating_ips),
     case!(identity::only_the_connections_that_a_waiting_pod_opens_are_closed),
 ];
