@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use xshell::{Shell, cmd};
 
 /// The arguments by which cargo selects the generators.
-pub const SELECTION: [&str; 2] = ["--package=holdfast-codegen", "--features=generators"];
+const SELECTION: [&str; 2] = ["--package=holdfast-codegen", "--features=generators"];
 const FOLDERS: [&str; 2] = ["api/generated", "k8s-bridge/manifests/generated"];
 
 pub fn write(sh: &Shell) -> Result<()> {
@@ -21,8 +21,10 @@ pub fn write(sh: &Shell) -> Result<()> {
     Ok(())
 }
 
-/// Fails if a checked-in file differs from what the generators write.
+/// Lints the generators, and fails if a checked-in file differs from what they write.
 pub fn check(sh: &Shell) -> Result<()> {
+    cmd!(sh, "cargo clippy --locked {SELECTION...} -- -D warnings").run()?;
+
     let fresh = sh.create_temp_dir()?;
     run_generators(sh, fresh.path())?;
     for folder in FOLDERS {

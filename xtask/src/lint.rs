@@ -59,10 +59,6 @@ pub fn run_clippy(sh: &Shell) -> Result<()> {
         "cargo clippy --workspace --lib --bins --benches --test * {FEATURES} --locked -- -D warnings"
     )
     .run()?;
-    cmd!(sh, "cargo clippy --locked")
-        .args(codegen::SELECTION)
-        .args(["--", "-D", "warnings"])
-        .run()?;
     Ok(cmd!(
         sh,
         "cargo clippy --locked --package holdfast-statemachine --features next-rules -- -D warnings"

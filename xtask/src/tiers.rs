@@ -16,7 +16,7 @@ use crate::{build, dist, image};
 /// boots.
 pub const LINUX_6_1: &str = "linux-image-amd64";
 pub const LINUX_6_12: &str = "linux-image-6.12-amd64";
-/// How many seeds of Raft's simulation its tier runs. The main run has three.
+/// How many seeds of Raft's simulation its tier runs.
 pub const SEEDS: u32 = 100;
 /// The prerequisites of the tiers that run real kubelets.
 pub const CLUSTER_PREREQUISITES: &[Prerequisite] = &[

@@ -11,7 +11,7 @@ use super::changes::Inputs;
 use super::main_tests::{self, MAIN_TESTS};
 use super::page_tests;
 use crate::dist::Dist;
-use crate::tiers::{self, FLEET, KERNEL, REGISTRY, SIMULATION, Tier};
+use crate::tiers::{self, FLEET, KERNEL, REGISTRY, Tier};
 use crate::tools::{self, Tool};
 use crate::{build, codegen, lint, prerequisites};
 
@@ -63,6 +63,11 @@ pub fn list(scope: Scope) -> Vec<Step> {
             Inputs::FirstTier,
             run_first_tier_at_full_size,
         ));
+        steps.push(Step::new(
+            "generated code",
+            Inputs::Libraries,
+            codegen::check,
+        ));
         steps.push(Step::new("rustdoc", Inputs::Libraries, lint::run_rustdoc));
         steps.extend(tiers::ALL.into_iter().flat_map(list_remaining_steps));
     }
@@ -73,7 +78,6 @@ fn list_main_steps() -> Vec<Step> {
     let mut steps = vec![
         Step::new("quick lints", Inputs::AllFiles, lint::run_quick_lints),
         Step::new("clippy", Inputs::Code, lint::run_clippy),
-        Step::new("generated code", Inputs::Libraries, codegen::check),
         Step::new("build", Inputs::FirstTier, |sh| {
             Ok(cmd!(sh, "cargo test --workspace --locked --no-run").run()?)
         })
@@ -82,11 +86,6 @@ fn list_main_steps() -> Vec<Step> {
             page_tests::run(configure_first_tier(sh))
         }),
         Step::new("cargo test --workspace", Inputs::FirstTier, run_first_tier),
-        Step::new(
-            "simulation, main",
-            Inputs::Tiers(vec![&SIMULATION]),
-            run_main_simulations,
-        ),
         Step::new(
             "packages and tools",
             Inputs::Tiers(main_tests::list_tiers()),
@@ -148,18 +147,8 @@ fn configure_first_tier(sh: &Shell) -> Cmd<'_> {
 fn run_first_tier(sh: &Shell) -> Result<()> {
     while_installing(sh, &[Tool::Etcd, Tool::Containerd], || {
         configure_first_tier(sh).run()?;
-        configure_first_tier(sh).args(["--", "--ignored"]).run()?;
-        replay_saved_failures(sh)
+        Ok(configure_first_tier(sh).args(["--", "--ignored"]).run()?)
     })
-}
-
-/// Runs the ledger's property tests at full size, because a sample leaves out the seeds that have
-/// failed before.
-fn replay_saved_failures(sh: &Shell) -> Result<()> {
-    Ok(configure_first_tier(sh)
-        .env("HOLDFAST_FULL_SIZE", "1")
-        .args(["--test=ledger", "properties::"])
-        .run()?)
 }
 
 /// Runs all cases of the tests of which the main run tries a sample.
@@ -168,13 +157,6 @@ fn run_first_tier_at_full_size(sh: &Shell) -> Result<()> {
         .env("HOLDFAST_FULL_SIZE", "1")
         .args(["--no-fail-fast", "--", "--include-ignored"])
         .run()?)
-}
-
-/// Runs the simulations' default seeds on the first tier's build. They are too few to repay an
-/// optimised one.
-fn run_main_simulations(sh: &Shell) -> Result<()> {
-    let targets = ["--test=simulation", "--test=gateway"];
-    Ok(configure_first_tier(sh).args(targets).run()?)
 }
 
 /// Runs tests, and builds tools for later steps in the CPU time that the tests leave idle.
