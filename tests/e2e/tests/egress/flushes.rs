@@ -2,7 +2,7 @@
 //! time.
 
 use holdfast_e2e::lab::Lab;
-use holdfast_e2e::lab::host::Host::{self, Node, Outside, Pod};
+use holdfast_e2e::lab::host::Host::{self, Neighbour, Node, Outside, Pod};
 use holdfast_e2e::lab::host::{MAIN, V4, V6};
 use holdfast_e2e::lab::nftables::FLUSH;
 use holdfast_e2e::lab::route::{Route, expect_sources};
@@ -33,19 +33,33 @@ pub fn a_packet_that_one_overtakes_is_dropped(lab: &mut Lab) {
 pub fn a_bridged_pod_is_held_whatever_the_kind_of_its_port(lab: &mut Lab) {
     let pod = Pod(3, 'a');
     lab.main_egress_on(2);
-
     lab.agent(3).process().stop();
+
+    // The Pod sends to the router by a VXLAN link, whose socket is on the neighbour.
+    let tunnel = |peer: Host| {
+        let remote = peer.addresses()[V4];
+        format!("ip link add guest type vxlan id 17 dstport 4999 remote {remote}")
+    };
+    let port = format!("{}; ip link set guest master pods up", tunnel(Neighbour));
+    lab.change(Node(3), &port, "ip link delete guest");
+    Neighbour.shell(&format!(
+        "{}; ip link set guest netns {pod}",
+        tunnel(Node(3))
+    ));
     lab.change(
-        Node(3),
-        "ip link set pod3a nomaster
-        ip link add port link pod3a type macvlan mode passthru
-        ip link set port master pods up",
-        "ip link delete port; ip link set pod3a master pods",
+        pod,
+        "ip link set guest up
+        for outside in 203.0.113.1 2001:db8::1; do
+            ip route add $outside dev guest
+            ip neighbour add $outside lladdr 02:88:00:00:00:00 dev guest
+        done",
+        "ip link delete guest",
     );
+
     Node(3).shell(FLUSH);
     expect_no_leak(pod);
 
-    lab.undo_last_change();
+    lab.undo_changes();
     lab.agent(3).process().go_on();
     expect_sources(&[pod], MAIN);
 }
