@@ -339,7 +339,10 @@ pub fn a_full_block_overflows_and_no_other_pod_gets_those_ports_after_a_failover
         first.iter().partition(|((_, port), _)| is_shared(*port));
     assert!(!shared.is_empty() && !in_blocks.is_empty());
     for &(&(family, seen), &(pod, own)) in &in_blocks {
-        let again = send_from_ports(pod, &servers[family], own..own + 1);
+        let send = || send_from_ports(pod, &servers[family], own..own + 1);
+        let again = until(&format!("{pod} sends from {own}"), send, |it| {
+            !it.is_empty()
+        });
         assert_eq!(again, [(own, seen)].into(), "{pod}");
     }
     let send_late_replies = || {
