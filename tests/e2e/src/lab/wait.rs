@@ -1,6 +1,7 @@
 //! Polls until a condition holds.
 
 use std::fmt::Debug;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// How long anything may take. It is shorter than the lifetime of an address and than the lease of
@@ -9,10 +10,18 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause between two looks that make work for a server.
 const PAUSE: Duration = Duration::from_millis(40);
 
+static EXTENDED_PATIENCE: OnceLock<Duration> = OnceLock::new();
+
+/// Gives every [`until`] of this process a longer limit than [`PATIENCE`].
+pub fn extend_patience(limit: Duration) {
+    EXTENDED_PATIENCE.set(limit).expect("it is set only once");
+}
+
 /// Looks until it sees what is wanted, and returns that.
 #[track_caller]
 pub fn until<T: Debug>(what: &str, look: impl FnMut() -> T, is_wanted: impl Fn(&T) -> bool) -> T {
-    until_within(PATIENCE, what, look, is_wanted)
+    let limit = EXTENDED_PATIENCE.get().unwrap_or(&PATIENCE);
+    until_within(*limit, what, look, is_wanted)
 }
 
 /// Like [`until`], with another time limit.

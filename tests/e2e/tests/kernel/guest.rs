@@ -2,12 +2,11 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use holdfast_e2e::harness::Kind;
 use holdfast_e2e::lab::Lab;
 use holdfast_e2e::lab::replicas::ENDPOINTS;
-use holdfast_e2e::lab::wait::until_within;
+use holdfast_e2e::lab::wait::until;
 use holdfast_e2e::lan::{Case, Fixture};
 use holdfast_test_support::binary;
 use serde_json::json;
@@ -113,13 +112,12 @@ impl Guest {
         ));
     }
 
-    /// Waits for a Node's warning with these words. A health check may need eight passes of the
-    /// data plane, and under emulation each takes several seconds.
+    /// Waits for a Node's warning with these words.
     #[track_caller]
     pub fn expect_warning(&self, node: u8, words: &str) -> String {
         let what = format!("node{node} warns: {words}");
         let list = || self.lab.replicas.warnings(node, &[words]);
-        until_within(Duration::from_mins(2), &what, list, |all| !all.is_empty()).remove(0)
+        until(&what, list, |all| !all.is_empty()).remove(0)
     }
 
     pub fn stop_agent(&mut self, node: u8, signal: &str) {

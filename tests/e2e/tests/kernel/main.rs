@@ -18,13 +18,16 @@ use holdfast_e2e::lab::host::Host::{Outside, Pod, Router};
 use holdfast_e2e::lab::host::{MAIN, V4, ip};
 use holdfast_e2e::lab::objects::{POOLS, applied_to};
 use holdfast_e2e::lab::route::Route;
-use holdfast_e2e::lab::wait::{until, until_within};
+use holdfast_e2e::lab::wait::{extend_patience, until};
 use holdfast_e2e::lan::{self, Case, Suite};
 use serde_json::json;
 
 use self::guest::{Guest, USER_NAMESPACES};
 
 fn main() -> ExitCode {
+    // Under emulation, one pass of an agent can take over a minute if it has to load modules.
+    extend_patience(Duration::from_mins(2));
+
     let cases: &[Case<Guest>] = &[
         case!(a_missing_module_is_reported_and_loaded_once_it_is_there),
         case!(a_flowtable_on_a_pods_link_is_reported),
@@ -56,9 +59,8 @@ fn expect_source_of_guest_pod(guest: &mut Guest, source: Option<IpAddr>) {
         server.recv_from(&mut [0]).ok().map(|(_, seen)| seen.ip())
     };
 
-    // An agent's first pass loads the modules, which can take more than 30 s under emulation.
     let what = format!("pod6a sends from {source:?}");
-    until_within(Duration::from_mins(2), &what, send, |seen| *seen == source);
+    until(&what, send, |seen| *seen == source);
 }
 
 fn a_missing_module_is_reported_and_loaded_once_it_is_there(guest: &mut Guest) {
