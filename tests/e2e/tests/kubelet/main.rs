@@ -37,5 +37,6 @@ fn main() -> ExitCode {
         Suite::new("leaving", leaving::CASES),
         Suite::new("cni", cni::CASES),
         Suite::new("ipv6", ipv6::CASES),
+        Suite::new("timed", identity::TIMED).alone(),
     ])
 }

@@ -17,9 +17,12 @@ use self::site::{KINDS, NODES, Site};
 
 pub const CASES: &[Case<Site>] = &[
     case!(random_outages_give_no_pod_another_source),
-    case!(new_pods_have_the_outside_at_once),
     case!(the_controller_and_the_dns_start_anew_together),
 ];
+
+/// These need a controller that keeps its leader, because new Pods wait during an election. Beside a
+/// second cluster, the replicas may lack the CPU time for that.
+pub const TIMED: &[Case<Site>] = &[case!(new_pods_have_the_outside_at_once)];
 
 /// How long the new Pods send before an outage ends.
 const DWELL: Duration = Duration::from_secs(2);
