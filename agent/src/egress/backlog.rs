@@ -3,7 +3,8 @@
 //! iptables-nft restarts a dump after any nftables transaction, and kube-proxy's dump takes a
 //! second in a large cluster. Pod additions and removals are therefore batched, to leave it regular
 //! gaps. So are the changes of other Nodes' floating IPs during a rollout, each of which also lists
-//! all of conntrack. Other changes apply at once.
+//! all of conntrack. Other changes apply at once, and so do a few new selected Pods, whose first
+//! packets would otherwise be lost to the churn of others.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -24,6 +25,27 @@ const GAPS: [Duration; 3] = [
 /// So many changes of other Nodes' floating IPs apply at once, unless a gap lies between them. A
 /// Pod's move takes two or three.
 const MAP_CHANGES_MAX: u32 = 8;
+/// So many orders with new selected Pods apply at once, unless the longest gap lies between them.
+const ARRIVALS_MAX: u32 = 8;
+
+/// Counts the events that have followed each other without a gap.
+#[derive(Default)]
+struct Streak {
+    last: Option<Instant>,
+    length: u32,
+}
+
+impl Streak {
+    /// Adds an event, and returns the new length.
+    fn extend(&mut self, now: Instant, gap: Duration) -> u32 {
+        if self.last.is_none_or(|last| now >= last + gap) {
+            self.length = 0;
+        }
+        self.last = Some(now);
+        self.length = self.length.saturating_add(1);
+        self.length
+    }
+}
 
 #[derive(Default)]
 pub struct Backlog {
@@ -34,8 +56,10 @@ pub struct Backlog {
     has_pod_changes: bool,
     /// When the first of `orders` came.
     queued_at: Option<Instant>,
-    /// When the last change of other Nodes' floating IPs came, and how many came without a gap.
-    map_changes: Option<(Instant, u32)>,
+    /// The orders with new selected Pods.
+    arrivals: Streak,
+    /// The changes of other Nodes' floating IPs.
+    map_changes: Streak,
     /// Whether only such changes were applied last.
     has_applied_only_map: bool,
     /// Since the last gap: the first transaction for more than those, and the last of all.
@@ -81,9 +105,15 @@ impl Backlog {
             || order.all_routes
             || !order.hand_overs.is_empty();
 
-        if order.floating.is_some() {
-            self.is_urgent |= self.count_map_change(now) <= MAP_CHANGES_MAX;
+        let has_arrival = key_by_address(&order.routes, |route| &route.address)
+            .any(|(pod, route)| is_selected(route) && !desired.routes.contains_key(&pod));
+        if has_arrival {
+            self.is_urgent |= self.arrivals.extend(now, GAPS[2]) <= ARRIVALS_MAX;
         }
+        if order.floating.is_some() {
+            self.is_urgent |= self.map_changes.extend(now, GAPS[0]) <= MAP_CHANGES_MAX;
+        }
+
         self.has_pod_changes |=
             order.floating.is_none() || !order.routes.is_empty() || !order.ended_routes.is_empty();
         self.queued_at.get_or_insert(now);
@@ -124,16 +154,6 @@ impl Backlog {
         self.has_pod_changes = true;
         self.queued_at.get_or_insert(now);
         self.pods = Some(pods);
-    }
-
-    /// Returns how many have come without a gap.
-    fn count_map_change(&mut self, now: Instant) -> u32 {
-        let count = match self.map_changes {
-            Some((last, count)) if now < last + GAPS[0] => count.saturating_add(1),
-            _ => 1,
-        };
-        self.map_changes = Some((now, count));
-        count
     }
 
     /// The time of the next call to [`Backlog::apply`].
@@ -252,6 +272,38 @@ mod tests {
                 .chain(169..219)
                 .collect::<Vec<_>>()
         );
+    }
+
+    #[test]
+    fn a_new_selected_pod_waits_for_no_churn_of_others() {
+        for start in 0..100 {
+            let arrives = |tenth: u32| tenth % 100 == start;
+            let times = list_times(1200, |tenth| {
+                Some(if arrives(tenth) {
+                    route(1 + tenth / 100, true)
+                } else {
+                    route(0, false)
+                })
+            });
+
+            let mut arrivals = (0..1200).filter(|tenth| arrives(*tenth));
+            assert!(
+                arrivals.all(|tenth| times.contains(&tenth)),
+                "{start}: {times:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_rollout_of_selected_pods_leaves_the_longest_gap() {
+        for pace in [2, 7, 20, 35] {
+            let times = list_times(pace * 250, |tenth| {
+                (tenth % pace == 0).then(|| route(tenth / pace, true))
+            });
+
+            let longest = times.windows(2).map(|pair| pair[1] - pair[0]).max();
+            assert_eq!(longest, Some(90), "{pace}: {times:?}");
+        }
     }
 
     #[test]

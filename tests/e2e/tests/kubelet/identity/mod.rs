@@ -201,9 +201,10 @@ fn new_pods_have_the_outside_at_once(site: &mut Site) {
                 "the hook of {talker:?} has failed"
             );
 
-            delays.extend(site.judge.find_delay(&talker));
+            let delay = site.judge.find_delay(&talker);
+            delays.extend(delay);
             if site.judge.count(&talker, "connected") == 0 {
-                waited.push(talker.name);
+                waited.push((talker.name, delay));
             }
         }
     }
